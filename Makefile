@@ -104,7 +104,7 @@ deny:
 bench:
 	cargo run --release -p examples --example bench
 
-# Compares calls over HTTP with etcd's. Needs wrk, and etcd on the PATH.
+# Compares calls over HTTP with etcd's. Needs wrk, h2load and etcd.
 bench-http:
 	cargo build --release -p examples --example kv --example bare_http --example booking
 	comparison/http $(TARGET)/release/examples --data $(TARGET)

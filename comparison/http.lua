@@ -3,27 +3,21 @@
 ---@type string[], integer, string?
 local requests, sent, key_format = {}, 0, nil
 
----@param args string[] the peer, the call, the number of the run, and the length of a value
+---@param args string[] the call, the number of the run, and the length of a value
 function init(args)
-  local peer, call, headers = args[1], args[2], { ["Content-Type"] = "application/json" }
+  local call, headers = args[1], { ["Content-Type"] = "application/json" }
   for number = 1, 10000 do
-    local key, value = string.format("%016d", number), string.rep("v", tonumber(args[4]))
+    local key, value = string.format("%016d", number), string.rep("v", tonumber(args[3]))
     local path = "/v1/groups/kv/commands/put"
-    if peer == "etcd" then
-      -- The gateway takes Base64. These texts stand for 16 and 64 bytes.
-      key, value, path = key .. "AAAAAA==", string.rep("v", 85) .. "A==", "/v3/kv/put"
-    end
     if call ~= "read" then
       requests[number] = wrk.format("POST", path, headers, '{"key":"' .. key .. '","value":"' .. value .. '"}')
-    elseif peer == "etcd" then
-      requests[number] = wrk.format("POST", "/v3/kv/range", headers, '{"key":"' .. key .. '"}')
     else
       requests[number] = wrk.format("GET", "/v1/groups/kv/queries/get?key=" .. key)
     end
   end
   if call == "keyed" then
     local first_line = requests[1]:match("^.-\r\n")
-    key_format = first_line .. string.format("Idempotency-Key: %08d", args[3]) .. "-0000-4000-8000-%012x\r\n%s"
+    key_format = first_line .. string.format("Idempotency-Key: %08d", args[2]) .. "-0000-4000-8000-%012x\r\n%s"
     for number, text in ipairs(requests) do requests[number] = text:sub(#first_line + 1) end
   end
 end

@@ -5,7 +5,7 @@
 //! $ cargo run --release -p examples --example bank -- call bank balance --key alice
 //! 1000
 //! $ cargo run --release -p examples --example bank -- tx run bank/alice withdraw cents=30 \
-//!     + bank/bob deposit cents=30
+//!     + bank/bob deposit cents=30 --idempotency-key order-17 --scope bank/alice
 //! {"Ok":970}
 //! 1030
 //! ```
@@ -22,6 +22,9 @@ use twox_hash::XxHash3_64;
 /// The accounts, and the cents that each has at the beginning.
 const ACCOUNTS: [&str; 8] = ["alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"];
 const FIRST_CENTS: u64 = 1_000;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
@@ -91,6 +94,20 @@ async fn transfer(
     bank.transaction().call(withdraw).call(deposit).timeout("2s").commit().await
 }
 
+/// Does the same once for an order, however often it is called.
+async fn pay(
+    bank: &Family<Account>,
+    order: &str,
+    from: &str,
+    to: &str,
+    cents: u64,
+) -> consensus_actors::Result<(u64, u64)> {
+    let payer = bank.at(from);
+    let payee = bank.at(to);
+    let payment = bank.transaction().call(payer.withdraw(cents)).call(payee.deposit(cents));
+    payment.key(order).scope(&payer).timeout("2s").commit().await
+}
+
 /// Returns the sum of all accounts, as it was at one moment.
 async fn total(bank: &Family<Account>) -> consensus_actors::Result<u64> {
     let balances = ACCOUNTS.map(|name| bank.at(name).balance());
@@ -118,7 +135,13 @@ async fn move_money(bank: Family<Account>, node: u64) {
         let from = account(random);
         let to = account(random >> 16);
         let cents = (random >> 32) & 0xff;
-        match transfer(&bank, from, to, cents).await {
+        // Idempotency keys are kept for a day, so this endless loop uses only a few.
+        let result = if number % 100 == 99 {
+            pay(&bank, &format!("order-{node}-{number}"), from, to, cents).await
+        } else {
+            transfer(&bank, from, to, cents).await
+        };
+        match result {
             Ok(_) => moved += 1,
             // The account had too little money, so neither side has changed.
             Err(error) if error.refusal::<BankError>().is_some() => refused += 1,

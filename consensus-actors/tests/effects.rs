@@ -308,8 +308,9 @@ async fn remote_client_has_all_calls() {
     let pay = |cents| {
         bank.transaction().call(bank.at("a").add(1)).call(bank.at("b").add(cents)).timeout("20s")
     };
-    for _ in 0..2 {
-        assert_eq!(pay(1).key("once").commit().await, Ok((1, 1)));
+    let payer = bank.at("a");
+    for payment in [pay(1).transitional_scope(&payer), pay(1).scope(&payer), pay(1), pay(1)] {
+        assert_eq!(payment.key("once").commit().await, Ok((1, 1)));
     }
     assert_eq!(pay(0).commit().await.unwrap_err().refused_call(), Some(1));
     assert_eq!(

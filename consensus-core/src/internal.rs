@@ -6,6 +6,7 @@
 pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::eventual::host::set_eventual_bug;
+use crate::state::transaction::{Answer, TransactionCommand};
 pub use crate::{
     base::{
         gate::{Demand, Ending, Gate, Permit, Turn},
@@ -46,7 +47,11 @@ pub use crate::{
         },
         scan::has_spent_read_budget,
         spans::invariants::check_hand_over,
-        transaction::{invariants::check_coordinator, key::yielding},
+        transaction::{
+            invariants::check_coordinator,
+            key::yielding,
+            scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
+        },
     },
 };
 
@@ -77,4 +82,14 @@ pub fn set_node_bug(
     bug: crate::base::node_mutant::Mutant,
 ) {
     replica.node_bugs = crate::base::bug_switch::Bugs::only(bug);
+}
+
+/// Encodes an entry of a transaction that may have a task for an idempotency key.
+pub fn request_with(command: &TransactionCommand, task: Option<&KeyTask>) -> bytes::Bytes {
+    command.to_request_with(task)
+}
+
+/// Turns an answer to `Resolve` into the decision, and the task for the `Finish` that follows.
+pub fn split_off_replies(answer: Answer) -> (Answer, Option<KeyTask>) {
+    answer.split_off_replies()
 }

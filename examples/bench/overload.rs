@@ -53,6 +53,7 @@ async fn transfer(bank: Family<Account>, payees: Payees, timeout: Duration) -> R
         Payees::One => "shop".to_owned(),
     };
     let calls = [bank.at(key(number)).add(-1), bank.at(payee).add(1)];
+    // The key has no scope, so that the transfers to one payee must take turns at its lock.
     bank.transaction()
         .calls(calls)
         .key(number.to_string())

@@ -71,6 +71,10 @@ pub(crate) enum KnownBug {
     VoteBeforeClaim,
     /// A caller gets a refusal that the commit of a later call with the same key has caused.
     RefusalUnconfirmed,
+    /// A transitional key is not claimed for its family.
+    TransitionSkipsFamily,
+    /// A service is prepared before a key with a scope is checked.
+    ServiceRunsForRepeat,
     /// A checkpoint is reported to the protocol before it is committed.
     CheckpointReportedEarly,
     /// A row that changes during a commit counts as written.

@@ -1,32 +1,25 @@
 //! One attempt at a transaction: carries out what the core's coordinator requests, and tells it the
 //! answers.
-//!
-//! An attempt with an idempotency key claims it, so that no earlier attempt can commit any more. To
-//! save a round, its first requests to groups go out together with the claim. Their answers count
-//! only after the claim has succeeded: a group may refuse merely because an earlier attempt has
-//! committed, and the caller must then get the replies of that attempt.
 
 use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, Outcome, WallTime,
-    internal::check_coordinator,
+    Index, Outcome, WallTime,
+    internal::{KeptReplies, check_coordinator},
     transaction::{
-        self, Answer, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionCommand,
-        TransactionId, Verdict,
+        self, Answer, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionId, Verdict, Vote,
     },
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     branch::{HomeGroup, Plan},
     coordinator::Coordination,
     joining::Progress,
     replies::Replies,
-    requests::{describe, of_begin},
-    services::send,
+    requests::describe,
 };
 use crate::base::{
     error::{Code, Error, Result},
@@ -48,6 +41,8 @@ pub(super) enum End {
     /// The claim was slow, or its answer calls for another home. The next attempt is planned for
     /// this answer, and sends nothing beside its claim.
     ClaimFirst(KeyHome),
+    /// Another attempt has claimed the key at its scope, so the next one must do that too.
+    ClaimScope,
     /// The claim has yielded to this attempt of another call.
     Yielded(TransactionId),
 }
@@ -55,10 +50,6 @@ pub(super) enum End {
 /// How many times a transaction is tried before the groups that it only reads are locked, too,
 /// and before it keeps to the order of locks although a key is busy.
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
-
-/// How long an attempt keeps its locks while its claim has no answer. The key's group may lack a
-/// quorum, or its hand-over may be waiting for transactions that need these locks.
-const QUICK_CLAIM_MAX: Duration = Duration::from_millis(250);
 
 /// No group's time is assumed to be further ahead of what this node knows: a hundred years.
 const TIME_AHEAD_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -72,9 +63,14 @@ pub(super) struct Setbacks {
     time_ahead: Duration,
     /// The answer to the last claim, if it was slow or unexpected.
     key_home: Option<KeyHome>,
+    claims_scope: bool,
 }
 
 impl Setbacks {
+    pub(super) fn claim_scope(&mut self) {
+        self.claims_scope = true;
+    }
+
     pub(super) fn claim_first(&mut self, key_home: KeyHome) {
         self.key_home = Some(key_home);
     }
@@ -98,10 +94,14 @@ impl Setbacks {
 pub(super) enum Answered {
     /// The replies to its calls, and the index of the state that they come from.
     Replies(Vec<Bytes>, Index),
-    /// The home has committed the transaction before, with its own and the other replies.
+    /// The transaction was committed before, with the home's and the other replies.
     Repeated(Vec<Bytes>, Bytes),
     /// The reason why the transaction fails, if the coordinator decides so.
     Failed(Error),
+    /// The same if the reason is the result of a call, which depends on the state.
+    Refused(Error),
+    /// Another attempt has claimed the idempotency key.
+    Superseded,
     Nothing,
 }
 
@@ -122,9 +122,15 @@ pub(super) struct Attempt {
     /// Set if the transaction has an idempotency key.
     progress: Option<Arc<Progress>>,
     /// The answer to an earlier claim, for which `home` was chosen.
-    known_key_home: Option<KeyHome>,
+    pub(super) known_key_home: Option<KeyHome>,
+    /// Whether a key with a scope is claimed before anything else is sent.
+    pub(super) claims_scope: bool,
+    /// Whether a call has refused the transaction, or has failed.
+    pub(super) has_refusal: bool,
+    /// What the scope must store under the key, once the transaction is committed.
+    pub(super) kept_replies: KeptReplies,
     pub(super) coordinator: transaction::Coordinator,
-    effects: Vec<Effect>,
+    pub(super) effects: Vec<Effect>,
     pub(super) replies: Replies,
     /// The index at which each reader has answered.
     pub(super) read_at: Vec<Index>,
@@ -132,9 +138,9 @@ pub(super) struct Attempt {
     error: Option<Error>,
     /// The result for the caller. The first one counts.
     end: Option<End>,
-    coordination: Rc<Coordination>,
+    pub(super) coordination: Rc<Coordination>,
     /// The requests without an answer.
-    requests: FuturesUnordered<LocalFuture<Received>>,
+    pub(super) requests: FuturesUnordered<LocalFuture<Received>>,
 }
 
 impl Attempt {
@@ -169,6 +175,9 @@ impl Attempt {
             begins_at_former_home,
             &mut effects,
         );
+        // A service runs the user's code, which must not happen for a repeat.
+        let claims_scope = setbacks.claims_scope
+            || (plan.has_services() && !KnownBug::ServiceRunsForRepeat.is_back());
         let left = deadline.saturating_duration_since(Instant::now());
         Box::new(Self {
             id,
@@ -178,6 +187,9 @@ impl Attempt {
             deadline,
             progress,
             known_key_home: setbacks.key_home,
+            claims_scope,
+            has_refusal: false,
+            kept_replies: KeptReplies::default(),
             coordinator,
             effects,
             replies: Replies::new(plan.calls),
@@ -193,11 +205,7 @@ impl Attempt {
 
     /// Runs until the result is known. The participants then get the decision in another task.
     pub(super) async fn run(mut self: Box<Self>) -> End {
-        let plan = Arc::clone(&self.plan);
-        let end = match &plan.key_home {
-            Some(key_home) => self.decide_with_key(key_home).await,
-            None => self.decide().await,
-        };
+        let (Ok(end) | Err(end)) = self.decide_with_key().await;
         if !self.requests.is_empty() {
             runtime::spawn(async move {
                 while let Some(received) = self.requests.next().await {
@@ -208,99 +216,8 @@ impl Attempt {
         end
     }
 
-    /// Claims the idempotency key, and then decides.
-    async fn decide_with_key(&mut self, key_home: &HomeGroup) -> End {
-        if let Err(end) = self.claim(key_home).await {
-            self.abort_branches();
-            return end;
-        }
-        let end = self.decide().await;
-        let is_refused = matches!(&end, End::Answered(Err(error)) if error.code() == Code::Refused);
-        if !is_refused || KnownBug::RefusalUnconfirmed.is_back() {
-            return end;
-        }
-        // A later call with the same key may have overtaken this one, and caused the refusal by its
-        // commit. A second claim finds that out.
-        let answer = self.abort_and_await(pin!(self.send_claim(key_home))).await;
-        self.read_claim(key_home, answer).err().unwrap_or(end)
-    }
-
-    /// Claims the idempotency key. Fails if the attempt must not go on.
-    async fn claim(&mut self, key_home: &HomeGroup) -> Result<(), End> {
-        let mut answer = pin!(self.send_claim(key_home));
-        if self.may_run_beside_claim(key_home.info.id) {
-            self.carry_out_effects();
-        }
-        let quick_answer = timeout(QUICK_CLAIM_MAX, &mut answer).await;
-        let is_smooth =
-            matches!(&quick_answer, Ok(Ok(answer)) if KeyHome::of(answer) == Some(KeyHome::Own));
-        self.coordination.note_claim(key_home.info.id, is_smooth);
-        let answer = match quick_answer {
-            Ok(answer) => answer,
-            Err(_) => self.abort_and_await(answer).await,
-        };
-        let found = self.read_claim(key_home, answer)?;
-        let expected = self.known_key_home.unwrap_or(KeyHome::Own);
-        let is_aborted = self.coordinator.is_answered();
-        if found != expected || is_aborted { Err(End::ClaimFirst(found)) } else { Ok(()) }
-    }
-
-    fn send_claim(&self, key_home: &HomeGroup) -> impl Future<Output = Result<Answer>> + use<> {
-        let key = key_home.key.clone().expect("the home of a key has that key");
-        let command = TransactionCommand::Begin { id: self.id, key };
-        send(Arc::clone(&key_home.sink), &command, Some(self.time_left()))
-    }
-
-    /// Returns where the decision is stored if a claim has succeeded, and else the attempt's end.
-    fn read_claim(&self, key_home: &HomeGroup, answer: Result<Answer>) -> Result<KeyHome, End> {
-        match answer {
-            Ok(Answer::Repeated { .. }) if KnownBug::VoteBeforeClaim.is_back() => Ok(KeyHome::Own),
-            Ok(Answer::Repeated { replies, others }) => {
-                Err(End::Answered(self.replies.repeated(replies, &others)))
-            }
-            Ok(Answer::Locked { by }) => Err(End::Yielded(by)),
-            Ok(answer) => {
-                KeyHome::of(&answer).ok_or_else(|| End::Answered(Err(describe(&answer, &[]))))
-            }
-            Err(error) if error.code() == Code::Moved => {
-                Err(End::Moved(Some(key_home.info.name.to_string()), error))
-            }
-            Err(error) => Err(End::Answered(Err(of_begin(error)))),
-        }
-    }
-
-    /// Returns whether the first requests may be sent before the claim is answered.
-    fn may_run_beside_claim(&self, key_home: GroupId) -> bool {
-        // A service runs the user's code, which must not happen for a repeat.
-        !self.roles.contains(&Role::Service)
-            && matches!(self.effects.first(), Some(Effect::Read(_) | Effect::Prepare { .. }))
-            && self.known_key_home.is_none()
-            && self.coordination.expects_smooth_claim(key_home)
-    }
-
-    /// Releases any locks while it waits for a claim. The next attempt cannot begin sooner, since
-    /// this claim could arrive after its own, and would then keep it from committing.
-    async fn abort_and_await<T>(&mut self, mut claim: impl Future<Output = T> + Unpin) -> T {
-        self.abort_branches();
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut claim => return answer,
-                Some(received) = self.requests.next() => self.on_received(received),
-            }
-        }
-    }
-
-    /// Aborts what was requested beside the claim, if anything was.
-    fn abort_branches(&mut self) {
-        if !self.requests.is_empty() {
-            // For the coordinator, this event means that the caller waits no longer.
-            self.on_received((Event::Deadline, None, Answered::Nothing));
-        }
-    }
-
     /// Passes the participants' answers to the coordinator, until there is a result.
-    async fn decide(&mut self) -> End {
+    pub(super) async fn decide(&mut self) -> End {
         self.carry_out_effects();
         let mut deadline = pin!(sleep_until(self.deadline));
         loop {
@@ -316,17 +233,21 @@ impl Attempt {
         }
     }
 
-    fn on_received(&mut self, (event, participant, answered): Received) {
+    pub(super) fn on_received(&mut self, (event, participant, answered): Received) {
         if let Some(progress) = &self.progress {
             progress.note_answer();
         }
         self.note(participant, answered);
+        // The scope needs the replies even if the caller has stopped waiting for them.
+        if event == Event::Decided(Vote::Yes) && self.is_scope_apart() {
+            self.kept_replies = KeptReplies::new(Vec::new(), self.replies.encoded());
+        }
         self.coordinator.on_event(event, &mut self.effects);
         assert_if_simulated(&event, || check_coordinator(&self.coordinator));
         self.carry_out_effects();
     }
 
-    fn carry_out_effects(&mut self) {
+    pub(super) fn carry_out_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             self.carry_out(effect);
@@ -350,6 +271,7 @@ impl Attempt {
                 }
             }
             Answered::Repeated(home, others) => {
+                self.kept_replies = KeptReplies::new(home.clone(), others.clone());
                 let result = self.replies.repeated(home, &others);
                 self.answer(End::Answered(result));
             }
@@ -362,6 +284,16 @@ impl Attempt {
             Answered::Failed(error) => {
                 self.error.get_or_insert(error);
             }
+            Answered::Refused(error) => {
+                self.has_refusal = true;
+                self.error.get_or_insert(error);
+            }
+            Answered::Superseded if self.plan.scoped_key.is_some() && !self.claims_scope => {
+                self.answer(End::ClaimScope);
+            }
+            Answered::Superseded => {
+                self.error.get_or_insert_with(|| describe(&Answer::Superseded, &[]));
+            }
             Answered::Nothing => {}
         }
     }
@@ -369,6 +301,11 @@ impl Attempt {
     /// Returns the branch of the home, if it has calls.
     pub(super) fn home_branch(&self) -> Option<usize> {
         self.plan.branch_of(self.home.info.id)
+    }
+
+    /// Returns whether the idempotency key belongs to a state outside of the home.
+    pub(super) fn is_scope_apart(&self) -> bool {
+        self.plan.scope().is_some_and(|(at, _)| Some(at) != self.home_branch())
     }
 
     fn answer(&mut self, end: End) {
@@ -409,6 +346,13 @@ impl Attempt {
         };
         let end = match verdict {
             Verdict::Committed => End::Answered(self.replies.take()),
+            // The scope may not have been asked, so this call knows nothing about earlier ones.
+            Verdict::TimedOut(participant) if self.plan.scoped_key.is_some() => {
+                let error = error.unwrap_or_else(|| late(participant));
+                let note =
+                    "an earlier call with this key may have committed, but this one has not: ";
+                End::Answered(Err(error.with_prefix(note)))
+            }
             Verdict::Conflict => End::Conflict,
             Verdict::CommittedWithoutReplies => {
                 let message =
@@ -421,9 +365,10 @@ impl Attempt {
             }
             Verdict::Expired => End::Expired,
             Verdict::Unknown => {
-                let advice = match self.plan.key_home {
-                    Some(_) => "retry it with the same idempotency key to learn its result",
-                    None => "read the state before you retry it",
+                let advice = if self.plan.has_key() {
+                    "retry it with the same idempotency key to learn its result"
+                } else {
+                    "read the state before you retry it"
                 };
                 let message = format!(
                     "the deadline passed while {:?} committed the transaction {}; it may have been \

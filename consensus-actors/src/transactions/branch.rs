@@ -6,13 +6,18 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, WallTime,
     client::Ask,
+    internal::scoped_key,
+    replica::with_key_of,
     sorted::SortedMap,
     transaction::{
         CALLS_MAX, Call, PARTICIPANTS_MAX, Participant as ParticipantId, Role, TransactionKey,
     },
 };
 
-use super::participant::{BranchInfo, Participant, Vote};
+use super::{
+    key::{CallersKey, unchanged_scope},
+    participant::{BranchInfo, Participant, Vote},
+};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -36,6 +41,12 @@ pub(crate) enum PlannedCall {
     Group { sink: Arc<dyn CallSink>, ask: Ask },
     /// A branch of a service. A closure has no request.
     Service { name: String, service: Arc<dyn Participant>, prepare: Prepare, request: Bytes },
+}
+
+impl PlannedCall {
+    pub(crate) fn is_command(&self) -> bool {
+        matches!(self, Self::Group { ask: Ask::Command(_) | Ask::Keyed { .. }, .. })
+    }
 }
 
 /// The receiver of a branch.
@@ -99,14 +110,36 @@ pub(super) struct HomeGroup {
     pub(super) key: Option<TransactionKey>,
 }
 
+/// An idempotency key that belongs to the state of one call.
+#[derive(Clone)]
+pub(super) struct ScopedKey {
+    position: usize,
+    key: TransactionKey,
+}
+
+impl ScopedKey {
+    fn new(calls: &[PlannedCall], position: usize, text: &[u8], digest: u128) -> Result<Self> {
+        let Some(PlannedCall::Group { sink, ask }) = calls.get(position) else {
+            return Err(unchanged_scope());
+        };
+        let Some(Call::Command(command)) = addressed(&**sink, ask.clone()) else {
+            return Err(unchanged_scope());
+        };
+        let key_of = |state: &[u8]| scoped_key(state, text, digest);
+        let key = with_key_of(&command, key_of).unwrap_or_else(|| key_of(&[]));
+        Ok(Self { position, key })
+    }
+}
+
 /// A transaction that is ready to run.
 pub(crate) struct Plan {
     /// The branches, in the order in which they are locked: services by name, then groups by id.
     pub(super) branches: Vec<Branch>,
     /// The home that the calls choose. With an idempotency key, it is the former home.
     pub(super) home: HomeGroup,
-    /// The home that the idempotency key chooses.
+    /// The home that the idempotency key chooses, if that belongs to a family or a group.
     pub(super) key_home: Option<HomeGroup>,
+    pub(super) scoped_key: Option<ScopedKey>,
     /// The number of calls.
     pub(super) calls: usize,
     /// Whether it has few enough participants to lock those that are only read.
@@ -126,11 +159,18 @@ impl Plan {
     /// [`Code::TooLarge`].
     pub(crate) fn new(
         calls: Vec<PlannedCall>,
-        key: Option<Bytes>,
+        key: Option<CallersKey>,
         default_home: Arc<dyn CallSink>,
     ) -> Result<Self> {
         let count = calls.len();
-        let key = key.map(|key| (key, digest(&calls, true), digest(&calls, false)));
+        let scoped_key = match &key {
+            Some(CallersKey { text, scope: Some(scope) }) => {
+                Some(ScopedKey::new(&calls, scope.call, text, digest(&calls, true))?)
+            }
+            Some(_) | None => None,
+        };
+        let key = key.filter(CallersKey::belongs_to_family);
+        let key = key.map(|key| (key.text, digest(&calls, true), digest(&calls, false)));
         let mut groups: SortedMap<GroupId, Branch> = SortedMap::new();
         let mut services: SortedMap<String, Branch> = SortedMap::new();
         for (position, call) in calls.into_iter().enumerate() {
@@ -178,6 +218,7 @@ impl Plan {
             branches,
             home,
             key_home,
+            scoped_key,
             calls: count,
         })
     }
@@ -200,11 +241,30 @@ impl Plan {
     /// Shortens a timeout to the lifetime of the idempotency key. Another call with that key may
     /// commit meanwhile, and a later attempt of this one would no longer find that out.
     pub(super) fn limit_to_key_lifetime(&self, timeout: Duration) -> Duration {
-        match &self.key_home {
-            Some(_) if KnownBug::CallOutlivesKey.is_back() => timeout,
-            Some(key_home) => timeout.min(key_home.info.status.key_lifetime()),
-            None => timeout,
+        if KnownBug::CallOutlivesKey.is_back() {
+            return timeout;
         }
+        let of_scope = self.scope().and_then(|(at, _)| self.branches.get(at)?.group());
+        let keepers = self.key_home.iter().map(|home| &home.info).chain(of_scope);
+        keepers.map(|group| group.status.key_lifetime()).fold(timeout, Duration::min)
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.key_home.is_some() || self.scoped_key.is_some()
+    }
+
+    /// Returns the number of the branch that has the scope of the idempotency key, and that key.
+    pub(super) fn scope(&self) -> Option<(usize, &TransactionKey)> {
+        let ScopedKey { position, key } = self.scoped_key.as_ref()?;
+        let at = self.branches.iter().position(|branch| branch.positions.contains(position))?;
+        Some((at, key))
+    }
+
+    /// Returns the group at which a key with a scope is claimed.
+    pub(super) fn group_of_scope(&self) -> Option<HomeGroup> {
+        let (at, key) = self.scope()?;
+        let group = self.home_at(self.branches.get(at)?.group()?.id)?;
+        Some(HomeGroup { key: Some(key.clone()), ..group })
     }
 
     /// Returns whether some group is only read.
@@ -212,7 +272,7 @@ impl Plan {
         self.branches.iter().any(Branch::only_reads)
     }
 
-    /// Returns a group with calls as the home of a transaction without an idempotency key.
+    /// Returns a group with calls as the home of a transaction whose key does not choose one.
     pub(super) fn home_at(&self, group: GroupId) -> Option<HomeGroup> {
         let Target::Group { info, sink } = &self.branches.get(self.branch_of(group)?)?.target
         else {

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::{
     atomic_commit::CommitProtocol,
     branch::{Plan, PlannedCall},
+    key::{CallersKey, two_scopes, unchanged_scope},
     service::ServiceBranch,
     services::TransactionServices,
 };
@@ -22,10 +23,10 @@ use crate::{
     group::calls::{
         call::{Call, InTransaction, Reads},
         encoding::{check_size, decode, idempotency_key, operation},
-        node_request::{NodeRequest, RemoteCall},
+        node_request::{NodeRequest, RemoteCall, Scope},
         pending_call::CallSink,
     },
-    replicated::{KeyedState, client::Client, family::Family},
+    replicated::{KeyedState, TypedClient, client::Client, family::Family},
 };
 
 /// The timeout of transactions without a hosted group, unless they have their own.
@@ -56,6 +57,8 @@ const TIMEOUT_MAX: Duration = consensus_core::replica::KEY_LIFETIME;
 ///     .transaction()
 ///     .call(bank.at("alice").withdraw(30))
 ///     .call(bank.at("bob").deposit(30))
+///     .key("order-17")
+///     .scope(&bank.at("alice"))
 ///     .timeout("2s")
 ///     .commit()
 ///     .await?;
@@ -73,8 +76,31 @@ pub struct Transaction<T = ()> {
     /// The number of calls behind each reply.
     counts: Vec<usize>,
     key: Option<Bytes>,
+    scope: Option<NamedScope>,
     timeout: Option<Duration>,
     replies: PhantomData<fn() -> T>,
+}
+
+/// The scope of an idempotency key, before all calls are known.
+struct NamedScope {
+    state: Arc<dyn CallSink>,
+    is_transitional: bool,
+}
+
+impl NamedScope {
+    fn find_in(self, calls: &[PlannedCall]) -> Result<Scope> {
+        fn name_and_key(sink: &dyn CallSink) -> (&str, Option<&str>) {
+            (sink.name(), sink.state().map(|(key, _)| key))
+        }
+        let changes_state = |call: &PlannedCall| match call {
+            PlannedCall::Group { sink, .. } => {
+                call.is_command() && name_and_key(&**sink) == name_and_key(&*self.state)
+            }
+            PlannedCall::Service { .. } => false,
+        };
+        let call = calls.iter().position(changes_state).ok_or_else(unchanged_scope)?;
+        Ok(Scope { call, is_transitional: self.is_transitional })
+    }
 }
 
 /// What a transaction knows of its node when it begins.
@@ -213,6 +239,7 @@ impl Transaction {
             calls: Ok(Vec::new()),
             counts: Vec::new(),
             key: None,
+            scope: None,
             timeout: None,
             replies: PhantomData,
         }
@@ -249,7 +276,7 @@ impl<T> Transaction<T> {
     }
 
     fn with<L>(self, calls: impl IntoIterator<Item = Result<PlannedCall>>) -> Transaction<L> {
-        let Self { home, protocol, calls: known, mut counts, key, timeout, .. } = self;
+        let Self { home, protocol, calls: known, mut counts, key, scope, timeout, .. } = self;
         let added: Result<Vec<PlannedCall>> = calls.into_iter().collect();
         let calls = known.and_then(|mut known| {
             let added = added?;
@@ -257,7 +284,7 @@ impl<T> Transaction<T> {
             known.extend(added);
             Ok(known)
         });
-        Transaction { home, protocol, calls, counts, key, timeout, replies: PhantomData }
+        Transaction { home, protocol, calls, counts, key, scope, timeout, replies: PhantomData }
     }
 
     /// Sets the time after which the transaction is aborted: a `Duration`, or text such as `"2s"`.
@@ -281,12 +308,43 @@ impl<T> Transaction<T> {
     /// Commits the transaction once for a key that the caller chooses, such as `"order-17"`. A
     /// retry with the same key and the same calls gets the first replies, for as long as the
     /// setting `idempotency_key_lifetime` keeps the key (a day by default). Other calls with that
-    /// key to the same families and groups are refused. A timeout that is longer than the key's
-    /// lifetime is shortened to it.
+    /// key are refused if they have the same scope, or else call the same families and groups. A
+    /// timeout that is longer than the key's lifetime is shortened to it.
+    ///
+    /// A key with a [`scope`](Self::scope) is much faster.
     pub fn key(mut self, key: impl AsRef<str>) -> Self {
         match idempotency_key(key.as_ref()) {
             Ok(key) => self.key = Some(key),
             Err(error) => self.calls = self.calls.and(Err(error)),
+        }
+        self
+    }
+
+    /// Lets the [idempotency key](Self::key) belong to a state that the transaction changes, as in
+    /// `.key("order-17").scope(&bank.at("alice"))`. Each state has its own keys, so a retry must name
+    /// the same state.
+    ///
+    /// A program that has used keys without a scope must first change to
+    /// [`transitional_scope`](Self::transitional_scope).
+    pub fn scope<S: StateMachine>(self, state: &impl TypedClient<S>) -> Self {
+        self.with_scope(NamedScope {
+            state: TypedClient::untyped(state).sink(),
+            is_transitional: false,
+        })
+    }
+
+    /// Lets the idempotency key count both with this [`scope`](Self::scope) and without one. Use it
+    /// between the two forms, for as long as a call in the former one may be retried.
+    pub fn transitional_scope<S: StateMachine>(self, state: &impl TypedClient<S>) -> Self {
+        self.with_scope(NamedScope {
+            state: TypedClient::untyped(state).sink(),
+            is_transitional: true,
+        })
+    }
+
+    fn with_scope(mut self, scope: NamedScope) -> Self {
+        if self.scope.replace(scope).is_some() {
+            self.calls = self.calls.and(Err(two_scopes()));
         }
         self
     }
@@ -302,8 +360,10 @@ impl<T> Transaction<T> {
     where
         T: Parts,
     {
-        let Self { home, protocol, calls, counts, key, timeout, .. } = self;
+        let Self { home, protocol, calls, counts, key, scope, timeout, .. } = self;
         let calls = calls?;
+        let scope = scope.map(|scope| scope.find_in(&calls)).transpose()?;
+        let key = CallersKey::new(key, scope)?;
         #[cfg(feature = "simulation")]
         let observed = simulated::begin(&|| calls.iter().map(describe).collect());
         let replies = match protocol {
@@ -332,7 +392,7 @@ fn describe(call: &PlannedCall) -> Operation {
 pub(crate) async fn run(
     home: Home,
     calls: Vec<PlannedCall>,
-    key: Option<Bytes>,
+    key: Option<CallersKey>,
     timeout: Option<Duration>,
 ) -> Result<Vec<Bytes>> {
     let home = match home {
@@ -363,7 +423,7 @@ pub(crate) async fn run(
 fn remote_call(
     home: Arc<dyn CallSink>,
     planned: Vec<PlannedCall>,
-    key: Option<Bytes>,
+    key: Option<CallersKey>,
     timeout: Duration,
 ) -> Result<Call<Vec<Bytes>>> {
     let own = home.remote().ok_or_else(super::branch::foreign_call)?;
@@ -391,10 +451,14 @@ fn remote_call(
         .ok_or_else(super::branch::foreign_call)?;
     check_size(calls.iter().map(|call| call.group.len() + call.operation.len()).sum())?;
     let group = Arc::clone(home.state().map_or(&home, |(_, group)| group));
+    let request = match key {
+        Some(CallersKey { text, scope: Some(scope) }) => {
+            NodeRequest::ScopedTransaction { calls, key: text, scope, timeout }
+        }
+        unscoped => NodeRequest::Transaction { calls, key: unscoped.map(|key| key.text), timeout },
+    };
     // The node's own answer says more than a timeout here.
-    Ok(NodeRequest::Transaction { calls, key, timeout }
-        .call(group)
-        .deadline(timeout + DEFAULT_TIMEOUT))
+    Ok(request.call(group).deadline(timeout + DEFAULT_TIMEOUT))
 }
 
 /// Runs a transaction of services, whose decision is stored outside of groups.
@@ -402,7 +466,7 @@ async fn run_without_group(
     home: Home,
     protocol: CommitProtocol,
     calls: Vec<PlannedCall>,
-    key: Option<Bytes>,
+    key: Option<CallersKey>,
     timeout: Option<Duration>,
 ) -> Result<Vec<Bytes>> {
     if key.is_some() {

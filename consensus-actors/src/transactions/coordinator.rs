@@ -21,6 +21,7 @@ use super::{
     attempt::{Attempt, End, Setbacks},
     branch::{Plan, PlannedCall},
     joining::KeyedCall,
+    key::await_scopes,
     services::TransactionServices,
 };
 use crate::{
@@ -221,8 +222,8 @@ impl Coordination {
         deadline: Instant,
     ) -> Result<Vec<Bytes>> {
         let first_began = Instant::now();
-        let begin_call = |_| self.services.keyed_attempts.begin_call(deadline - first_began);
-        let mut keyed_call = plan.key_home.as_ref().map(begin_call);
+        let begin_call = || self.services.keyed_attempts.begin_call(deadline - first_began);
+        let mut keyed_call = plan.has_key().then(begin_call);
         let pause = &self.write_pause;
         let mut setbacks = Setbacks::default();
         let mut moves = 0;
@@ -234,11 +235,15 @@ impl Coordination {
             let end = match first_routes.take().map_or_else(|| plan.routed(), Ok) {
                 Err(error) if error.code() == Code::Moved => End::Moved(None, error),
                 routed => {
+                    let routed = routed?;
+                    if routed.scoped_key.is_some() {
+                        await_scopes(&routed, deadline).await?;
+                    }
                     let drawn = self.services.draw_id()?;
                     let id = keyed_call.as_mut().map_or(drawn, |call| call.add_attempt(drawn));
                     let progress = keyed_call.as_ref().map(KeyedCall::progress);
                     let _listing = plan.has_services().then(|| self.services.running.list(id));
-                    Attempt::new(self, routed?, id, setbacks, first_began, deadline, progress)
+                    Attempt::new(self, routed, id, setbacks, first_began, deadline, progress)
                         .run()
                         .await
                 }
@@ -255,6 +260,13 @@ impl Coordination {
                 }
                 End::Moved(_, error) => return Err(error),
                 End::ClaimFirst(key_home) => setbacks.claim_first(key_home),
+                End::ClaimScope => {
+                    setbacks.claim_scope();
+                    // A transitional call has had its turn at the family, where others wait for it.
+                    if let Some(call) = keyed_call.as_mut().filter(|_| plan.key_home.is_some()) {
+                        call.overtake();
+                    }
+                }
                 End::Yielded(earlier) => {
                     let call = keyed_call.as_mut().expect("only the claim of a key yields");
                     call.join(&self.services, earlier, deadline).await?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use consensus_core::{
     GroupId, WallTime,
+    internal::split_off_replies,
     transaction::{Answer, Decision, TransactionCommand, TransactionId},
 };
 use tokio::time::timeout;
@@ -95,7 +96,8 @@ async fn ask_home(
     // The rows lack the expiry. With the latest possible one, the home never presumes an abort.
     let question = TransactionCommand::Resolve { id, expires: WallTime(u64::MAX) };
     let answer = services.send_to_group(home, &question, Some(time_limit));
-    timeout(time_limit, answer).await.ok()?.ok()
+    let (decided, _) = split_off_replies(timeout(time_limit, answer).await.ok()?.ok()?);
+    Some(decided)
 }
 
 /// Refuses the opposite of a decision that was forced for another group of the transaction.

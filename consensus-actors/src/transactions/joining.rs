@@ -93,6 +93,11 @@ impl KeyedCall<'_> {
         id
     }
 
+    /// Lets the next attempt yield to no other.
+    pub(super) fn overtake(&mut self) {
+        self.next_claim = Claim::Overtakes;
+    }
+
     pub(super) fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.progress)
     }
@@ -105,7 +110,7 @@ impl KeyedCall<'_> {
         deadline: Instant,
     ) -> Result {
         if self.ids.contains(&earlier) {
-            self.next_claim = Claim::Overtakes;
+            self.overtake();
             return Ok(());
         }
         self.next_claim = Claim::Yields { except: Some(earlier) };

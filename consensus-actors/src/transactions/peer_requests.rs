@@ -15,6 +15,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Outcome, WallTime,
     codec::{Decode, DecodeError, Encode},
+    internal::KeyTask,
     sorted::{self, SortedMap},
     transaction::{self, TransactionCommand, TransactionId},
 };
@@ -25,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     atomic_commit::{CommitProtocol, Forget, Prepared, with_voter, without_voter},
     participant::{BranchInfo, Vote},
-    services::{TransactionServices, send},
+    services::{TransactionServices, send_with},
 };
 use crate::{
     base::{
@@ -372,7 +373,7 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             Ok(groups.map_or(Answer::NotHere, |groups| Answer::Groups(groups as u64)))
         }
         Request::Entry { group, entry, is_demand } => {
-            let Ok(command) = TransactionCommand::decode_all(entry) else {
+            let Ok((command, task)) = read_entry(entry) else {
                 return Answer::Failed("the entry cannot be read; update this node".to_owned());
             };
             let answer = match (services.answer_of_deleted(group, &command), services.group(group))
@@ -384,7 +385,7 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
                     {
                         services.demand_decision(group, id, expires).await
                     }
-                    other => send(sink, &other, None).await,
+                    other => send_with(sink, &other, task.as_ref(), None).await,
                 },
                 (None, None) => return Answer::NotHere,
             };
@@ -392,6 +393,12 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
         }
     };
     result.unwrap_or_else(|error| Answer::Failed(error.message().to_owned()))
+}
+
+fn read_entry(mut entry: Bytes) -> Result<(TransactionCommand, Option<KeyTask>), DecodeError> {
+    let command = TransactionCommand::decode(&mut entry)?;
+    let task = (!entry.is_empty()).then(|| KeyTask::decode_all(entry)).transpose()?;
+    Ok((command, task))
 }
 
 impl PeerRequests {
@@ -434,9 +441,12 @@ impl PeerRequests {
         &self,
         group: GroupId,
         command: &TransactionCommand,
+        task: Option<&KeyTask>,
         is_demand: bool,
     ) -> Result<transaction::Answer> {
-        let request = Request::Entry { group, entry: command.encoded().into(), is_demand };
+        let mut entry = command.encoded();
+        entry.extend(task.map(KeyTask::encoded).unwrap_or_default());
+        let request = Request::Entry { group, entry: entry.into(), is_demand };
         match self.send(&format!("{group:?}"), &request).await? {
             Answer::Group(answer) => {
                 transaction::Answer::decode_all(answer).map_err(|_| unexpected_answer())

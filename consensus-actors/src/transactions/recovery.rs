@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use consensus_core::{
     GroupId, WallTime,
+    internal::split_off_replies,
     transaction::{
         Action, Answer, Decision, Participant as ParticipantId, TransactionCommand, TransactionId,
     },
@@ -34,9 +35,10 @@ async fn resolve(
     id: TransactionId,
     expires: WallTime,
 ) -> Result {
-    if let Answer::Decided(Some(decision)) = services.demand_decision(home, id, expires).await? {
+    let answer = services.demand_decision(home, id, expires).await?;
+    if let (Answer::Decided(Some(decision)), task) = split_off_replies(answer) {
         let finish = TransactionCommand::Finish { id, decision };
-        services.send_to_group(group, &finish, None).await?;
+        services.send_to_group_with(group, &finish, task.as_ref(), None).await?;
         let group = services.group_name(group);
         tracing::info!(?group, transaction = %id, ?decision, "finished for a failed coordinator");
     }
@@ -68,11 +70,18 @@ async fn finish(
     id: TransactionId,
     participants: Vec<ParticipantId>,
 ) -> Result {
+    // The decision may keep replies, which a participant must store under an idempotency key.
+    let question = TransactionCommand::Resolve { id, expires: WallTime(u64::MAX) };
+    let answer = services.send_to_group(home, &question, None).await?;
+    let (Answer::Decided(Some(Decision::Commit)), task) = split_off_replies(answer) else {
+        // The coordinator has finished the transaction meanwhile.
+        return Ok(());
+    };
     for participant in participants {
         match participant {
             ParticipantId::Group(group) => {
                 let finish = TransactionCommand::Finish { id, decision: Decision::Commit };
-                services.send_to_group(group, &finish, None).await?;
+                services.send_to_group_with(group, &finish, task.as_ref(), None).await?;
             }
             // Another node may have added the service.
             ParticipantId::Service(name) => {

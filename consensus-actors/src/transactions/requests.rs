@@ -6,6 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, ReadLevel,
     client::Ask,
+    internal::{KeyTask, request_with},
     transaction::{
         Answer, Call, Decision, Event, Participant as ParticipantId, Role, TransactionCommand,
         TransactionQuery, Vote,
@@ -19,7 +20,7 @@ use super::{
     branch::{Branch, HomeGroup, Plan, Target},
     participant::{self, BranchInfo},
     replies,
-    services::{ask, ask_with_age, send},
+    services::{ask, ask_with_age, send, send_with},
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -103,12 +104,18 @@ impl Attempt {
                     waits,
                     calls: branch.calls.clone(),
                 };
-                let request = Ask::Command(command.to_request());
+                let request = Ask::Command(request_with(&command, self.key_check(at).as_ref()));
                 let answer = ask_with_age(sink, request, Some(left), self.first_began.elapsed());
                 let plan = Arc::clone(&self.plan);
                 self.request(answer.map(move |answer| vote(&plan, at, answer)));
             }
         }
+    }
+
+    /// Returns the check of the idempotency key, if its scope is in this branch.
+    fn key_check(&self, at: usize) -> Option<KeyTask> {
+        let (_, key) = self.plan.scope().filter(|(scope, _)| *scope == at)?;
+        Some(KeyTask::Check(key.clone()))
     }
 
     /// Asks the home to commit.
@@ -126,7 +133,12 @@ impl Attempt {
         // Replies that do not fit into the entry are not kept for a repeat.
         let fits =
             |replies: &Bytes| check_size(replies.len() + branch.map_or(0, Branch::bytes)).is_ok();
-        let replies = self.home.key.as_ref().map(|_| self.replies.encoded()).filter(fits);
+        let replies = self.plan.has_key().then(|| self.replies.encoded()).filter(fits);
+        let task = if self.is_scope_apart() {
+            Some(KeyTask::KeepReplies)
+        } else {
+            home.filter(|_| !is_prepared).and_then(|at| self.key_check(at))
+        };
 
         let command = TransactionCommand::Commit {
             id: self.id,
@@ -137,7 +149,8 @@ impl Attempt {
             participants,
             replies: replies.unwrap_or_default(),
         };
-        let answer = send(Arc::clone(&self.home.sink), &command, Some(self.time_left()));
+        let answer =
+            send_with(Arc::clone(&self.home.sink), &command, task.as_ref(), Some(self.time_left()));
         self.request(async move {
             match answer.await {
                 Ok(Answer::Accepted { replies }) => {
@@ -146,17 +159,11 @@ impl Attempt {
                     let replies = if positions.is_empty() { Answered::Nothing } else { replies };
                     (Event::Decided(Vote::Yes), None, replies)
                 }
-                Ok(Answer::Repeated { replies, others }) => {
-                    (Event::Decided(Vote::No), None, Answered::Repeated(replies, others))
-                }
                 Ok(Answer::Locked { .. }) => {
                     (Event::Decided(Vote::Conflict), None, Answered::Nothing)
                 }
                 Ok(Answer::Expired) => (Event::Decided(Vote::Expired), None, Answered::Nothing),
-                Ok(answer) => {
-                    let error = describe(&answer, &positions);
-                    (Event::Decided(Vote::No), None, Answered::Failed(error))
-                }
+                Ok(answer) => (Event::Decided(Vote::No), None, reason_for_no(answer, &positions)),
                 Err(error) if error.outcome() == Outcome::NotApplied => {
                     (Event::Decided(Vote::No), None, Answered::Failed(error))
                 }
@@ -175,6 +182,10 @@ impl Attempt {
                 match answer {
                     Ok(Answer::Decided(Some(decision))) => {
                         return (Event::Resolved(decision), None, Answered::Nothing);
+                    }
+                    Ok(Answer::Repeated { replies, others }) => {
+                        let answered = Answered::Repeated(replies, others);
+                        return (Event::Resolved(Decision::Commit), None, answered);
                     }
                     // The node ends. The groups finish the transaction without it.
                     Err(error) if error.code() == Code::Stopping => {
@@ -206,8 +217,11 @@ impl Attempt {
                 self.request(std::future::ready(received(true)));
             }
             Target::Group { sink, .. } => {
-                let answer =
-                    send(Arc::clone(sink), &TransactionCommand::Finish { id, decision }, None);
+                let has_scope = self.plan.scope().is_some_and(|(scope, _)| scope == at);
+                let stores_key = has_scope && decision == Decision::Commit;
+                let task = stores_key.then(|| KeyTask::Store(self.kept_replies.clone()));
+                let finish = TransactionCommand::Finish { id, decision };
+                let answer = send_with(Arc::clone(sink), &finish, task.as_ref(), None);
                 self.request(answer.map(move |answer| {
                     if let Ok(Answer::Finished { overridden: Some(_) }) = answer {
                         tracing::error!(
@@ -254,10 +268,21 @@ fn vote(plan: &Plan, at: usize, answer: Result<(Answer, Index)>) -> Received {
         Ok((Answer::Accepted { replies }, index)) => (Vote::Yes, Answered::Replies(replies, index)),
         Ok((Answer::Locked { .. }, _)) => (Vote::Conflict, Answered::Nothing),
         Ok((Answer::Expired, _)) => (Vote::Expired, Answered::Nothing),
-        Ok((answer, _)) => (Vote::No, Answered::Failed(describe(&answer, positions))),
+        Ok((answer, _)) => (Vote::No, reason_for_no(answer, positions)),
         Err(error) => (Vote::Lost, Answered::Failed(error.of_aborted_transaction())),
     };
     (Event::Voted(at, vote), Some(at), answered)
+}
+
+fn reason_for_no(answer: Answer, positions: &[usize]) -> Answered {
+    match answer {
+        Answer::Repeated { replies, others } => Answered::Repeated(replies, others),
+        Answer::Superseded => Answered::Superseded,
+        Answer::Refused { .. } | Answer::Failed { .. } => {
+            Answered::Refused(describe(&answer, positions))
+        }
+        other => Answered::Failed(describe(&other, positions)),
+    }
 }
 
 /// Converts the vote of a service; `None` if it has not answered in time.
@@ -271,7 +296,7 @@ pub(super) fn vote_of_service(
         }
         Some(Ok(participant::Vote::No(reason))) => {
             let message = format!("{name:?} refused the transaction: {reason}");
-            (Vote::No, Answered::Failed(Error::new(Code::Refused, message)))
+            (Vote::No, Answered::Refused(Error::new(Code::Refused, message)))
         }
         Some(Ok(participant::Vote::Conflict)) => (Vote::Conflict, Answered::Nothing),
         Some(Err(error)) => (Vote::Lost, Answered::Failed(error.of_aborted_transaction())),
@@ -299,8 +324,8 @@ pub(super) fn describe(answer: &Answer, positions: &[usize]) -> Error {
             Error::new(Code::Busy, message)
         }
         Answer::KeyReused => {
-            let message = "this idempotency key was used for something else; use a new key for a \
-                           new transaction";
+            let message = "this idempotency key was used for something else, or for a transaction \
+                           that was forced to abort; use a new key for a new transaction";
             Error::new(Code::KeyReused, message)
         }
         Answer::Superseded => {

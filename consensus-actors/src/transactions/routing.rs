@@ -41,7 +41,13 @@ impl Plan {
         let info = chosen_home(&branches).unwrap_or(&self.home.info).clone();
         let home = HomeGroup { sink: group_sink(&info)?, info, key: self.home.key.clone() };
         let key_home = self.routed_key_home()?;
-        Ok(Arc::new(Self { branches, home, key_home, ..**self }))
+        Ok(Arc::new(Self {
+            branches,
+            home,
+            key_home,
+            scoped_key: self.scoped_key.clone(),
+            ..**self
+        }))
     }
 
     /// Returns whether any root that the transaction uses has several regions.

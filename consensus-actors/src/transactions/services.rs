@@ -15,7 +15,7 @@ use consensus_core::{
     GroupId, Outcome, WallTime,
     client::Ask,
     codec::{Decode, Encode},
-    internal::VOUCHED_TIME_FROM,
+    internal::{KeyTask, VOUCHED_TIME_FROM, request_with},
     replica::GroupCommand,
     sorted::SortedMap,
     transaction::{Answer, DEMANDS_FROM, TransactionCommand, TransactionId},
@@ -250,12 +250,23 @@ impl TransactionServices {
         command: &TransactionCommand,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
+        self.send_to_group_with(id, command, None, deadline).await
+    }
+
+    /// Does the same for an entry that may have a task for an idempotency key.
+    pub(super) async fn send_to_group_with(
+        &self,
+        id: GroupId,
+        command: &TransactionCommand,
+        task: Option<&KeyTask>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
         if let Some(answer) = self.answer_of_deleted(id, command) {
             return Ok(answer);
         }
         match (self.group(id), self.peers()) {
-            (Some(sink), _) => send(sink, command, deadline).await,
-            (None, Some(peers)) => peers.send_to_group(id, command, false).await,
+            (Some(sink), _) => send_with(sink, command, task, deadline).await,
+            (None, Some(peers)) => peers.send_to_group(id, command, task, false).await,
             (None, None) => Err(Error::stopping(Outcome::NotApplied)),
         }
     }
@@ -275,7 +286,7 @@ impl TransactionServices {
         if self.group(home).is_none()
             && let Some(peers) = self.peers()
         {
-            return peers.send_to_group(home, &question, true).await;
+            return peers.send_to_group(home, &question, None, true).await;
         }
         let Some(sink) = self.group(home).filter(takes_demands) else {
             return self.send_to_group(home, &question, None).await;
@@ -300,7 +311,17 @@ pub(crate) fn send(
     command: &TransactionCommand,
     deadline: Option<Duration>,
 ) -> impl Future<Output = Result<Answer>> + use<> {
-    ask(sink, Ask::Command(command.to_request()), deadline).map_ok(|(answer, _)| answer)
+    send_with(sink, command, None, deadline)
+}
+
+/// Does the same for an entry that may have a task for an idempotency key.
+pub(super) fn send_with(
+    sink: Arc<dyn CallSink>,
+    command: &TransactionCommand,
+    task: Option<&KeyTask>,
+    deadline: Option<Duration>,
+) -> impl Future<Output = Result<Answer>> + use<> {
+    ask(sink, Ask::Command(request_with(command, task)), deadline).map_ok(|(answer, _)| answer)
 }
 
 /// Sends a request of a transaction at once. The future returns the answer, and the index of the

@@ -1,5 +1,7 @@
 //! Commands that are undone when they fail.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use consensus_actors::{
     __private::core::StateMachine, Code, MemoryCluster, eventual::Counter, prelude::*,
 };
@@ -113,4 +115,48 @@ async fn eventual_state_is_restored() {
         clicks.click(ending).await.ok();
     }
     assert_eq!(clicks.count().await.unwrap(), 2);
+}
+
+static COPIES: AtomicUsize = AtomicUsize::new(0);
+
+#[derive(Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String)]
+struct Archive {
+    files: u64,
+}
+
+impl Clone for Archive {
+    fn clone(&self) -> Self {
+        COPIES.fetch_add(1, Relaxed);
+        Self { files: self.files }
+    }
+}
+
+#[replicated]
+impl Archive {
+    #[command(tx, atomic)]
+    fn file(&mut self, ending: Ending) -> Result<u64, String> {
+        self.files += 1;
+        end(ending).map(|()| self.files)
+    }
+}
+
+// Goal: a transaction copies the state of an atomic command once, and a failure is still undone.
+#[tokio::test]
+async fn transaction_copies_the_state_once() {
+    const ROUNDS: u64 = 20;
+    let cluster = MemoryCluster::start(1).unwrap();
+    let archives = cluster.nodes()[0].family::<Archive>("archives").await.unwrap();
+    let file = |ending| archives.transaction().call(archives.at("a").file(ending)).commit();
+    file(Ending::Success).await.unwrap();
+    let mut fewest_copies = usize::MAX;
+    for files in 2..ROUNDS {
+        file(Ending::Error).await.unwrap_err();
+        file(Ending::Panic).await.unwrap_err();
+        COPIES.store(0, Relaxed);
+        assert_eq!(file(Ending::Success).await.unwrap(), (files,));
+        // In some round, a comparison of the replicas may copy the state too.
+        fewest_copies = fewest_copies.min(COPIES.load(Relaxed));
+    }
+    assert_eq!(fewest_copies, 1);
 }

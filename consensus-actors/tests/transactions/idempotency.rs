@@ -129,3 +129,44 @@ async fn limits_stop_no_group() {
         assert_eq!(error.code(), Code::TooLarge);
     }
 }
+
+// Goal: with a scope, each payer has its own keys. A retry gets the replies although the money is
+// gone, and a refusal leaves the key free.
+#[tokio::test]
+async fn scoped_key_belongs_to_its_state() {
+    let bank = Bank::open(4).await;
+    let pay = |node: usize, from: &str, cents, scope: &str| {
+        let accounts = &bank.accounts[node];
+        let pay = accounts.transaction().call(accounts.at(from).withdraw(cents));
+        let pay = pay.call(accounts.at(format!("shop of {from}")).deposit(cents));
+        pay.key("order-17").scope(&accounts.at(scope)).commit()
+    };
+    for payer in ["alice", "bob", "carol", "dave", "erin", "frank"] {
+        for scope in [payer, &format!("shop of {payer}")] {
+            assert_eq!(pay(0, payer, 7, scope).await.unwrap_err().code(), Code::Refused);
+            bank.accounts[0].at(payer).deposit(5).await.unwrap();
+            let replies = pay(1, payer, 5, scope).await.unwrap();
+            assert_eq!(pay(2, payer, 5, scope).await.unwrap(), replies);
+            assert_eq!(pay(0, payer, 6, scope).await.unwrap_err().code(), Code::KeyReused);
+        }
+        assert_eq!(bank.accounts[0].at(payer).deposit(1).key("order-17").await.unwrap(), 1);
+    }
+}
+
+// Goal: a scope that would protect nothing is refused.
+#[tokio::test]
+async fn wrong_scope_is_refused() {
+    let bank = Bank::open(4).await;
+    let accounts = &bank.accounts[0];
+    let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| accounts.at(name));
+    let begin = || accounts.transaction().call(alice.deposit(1)).call(bob.balance());
+    for (transaction, code) in [
+        (begin().scope(&alice), Code::InvalidKey),
+        (begin().key("k").scope(&bob), Code::InvalidArgument),
+        (begin().key("k").scope(&carol), Code::InvalidArgument),
+        (begin().key("k").transitional_scope(&alice).scope(&alice), Code::InvalidArgument),
+    ] {
+        assert_eq!(transaction.commit().await.unwrap_err().code(), code);
+    }
+    assert_eq!(bank.balance("alice").await, 0);
+}

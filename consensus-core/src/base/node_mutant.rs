@@ -165,4 +165,26 @@ crate::base::bug_switch::mutants! {
     /// In a group without a leader, each node has its own queue for locks.
     NoArbiter = "node-no-arbiter", "payout_would_starve_without_an_arbiter",
         "a large transaction gets its turn under EPaxos";
+    /// The scope takes the calls of a transaction although it knows the key.
+    ScopedKeyUnchecked = "node-scoped-key-unchecked", "scope_answers_a_repeat",
+        "a transaction commits once for a key with a scope";
+    /// A key is claimed while a prepared branch holds it.
+    HeldKeyIgnored = "node-held-key-ignored", "claim_awaits_the_prepared_attempt",
+        "after a claim, no earlier attempt commits";
+    /// Snapshots do not contain the keys of prepared branches.
+    HeldKeyNotSaved = "node-held-key-not-saved", "recovery_stores_the_key_with_all_replies",
+        "a branch that commits stores its key";
+    /// Snapshots do not contain the replies that a decision keeps.
+    KeptRepliesNotSaved = "node-kept-replies-not-saved",
+        "recovery_stores_the_key_with_all_replies",
+        "a decision keeps the replies until the scope has stored them";
+    /// A branch that an operator commits does not store its key.
+    ForcedCommitDropsKey = "node-forced-commit-drops-key", "forced_decision_stores_the_key",
+        "a branch stores its key however it is committed";
+    /// The key of a branch that an operator aborts can be used again.
+    ForcedAbortFreesKey = "node-forced-abort-frees-key", "forced_decision_stores_the_key",
+        "a transaction that its home may have committed does not run again";
+    /// A region takes the claim of a key whose state it has handed over.
+    MovedScopeClaimed = "node-moved-scope-claimed", "only_the_owner_of_a_scope_takes_claims",
+        "a key is claimed at the region that has its state";
 }

@@ -51,7 +51,11 @@ impl Admission {
         let may_be_larger = || match request {
             Request::Propose(entry) => matches!(
                 GroupCommand::in_entry(entry),
-                Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
+                Some(
+                    GroupCommand::Transaction(_)
+                        | GroupCommand::ScopedTransaction(..)
+                        | GroupCommand::Effect(_)
+                )
             ),
             Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
             Request::Admin(_) => false,
@@ -241,5 +245,8 @@ fn check_effects(
 }
 
 fn is_transaction(entry: &[u8]) -> bool {
-    matches!(GroupCommand::in_entry(entry), Some(GroupCommand::Transaction(_)))
+    matches!(
+        GroupCommand::in_entry(entry),
+        Some(GroupCommand::Transaction(_) | GroupCommand::ScopedTransaction(..))
+    )
 }

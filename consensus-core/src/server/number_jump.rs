@@ -57,6 +57,10 @@ fn may_see_numbers(entry: &[u8]) -> bool {
     has_command
         && matches!(
             GroupCommand::in_entry(entry),
-            None | Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
+            None | Some(
+                GroupCommand::Transaction(_)
+                    | GroupCommand::ScopedTransaction(..)
+                    | GroupCommand::Effect(_)
+            )
         )
 }

@@ -73,7 +73,13 @@ impl RegionWork {
 fn first_call(entry: &Bytes) -> Option<Bytes> {
     match (Batch::in_entry(entry), GroupCommand::in_entry(entry)) {
         (Some(mut batch), _) => batch.next().map(|command| entry.slice_ref(command)),
-        (_, Some(GroupCommand::Transaction(transaction))) => {
+        (
+            _,
+            Some(
+                GroupCommand::Transaction(transaction)
+                | GroupCommand::ScopedTransaction(transaction, _),
+            ),
+        ) => {
             let (Call::Command(call) | Call::Query(call)) = transaction.calls().first()?;
             Some(call.clone())
         }
@@ -210,7 +216,11 @@ impl<C, R> Server<C, R> {
             && EnvelopeRef::command(entry).is_some()
             && matches!(
                 GroupCommand::in_entry(entry),
-                None | Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
+                None | Some(
+                    GroupCommand::Transaction(_)
+                        | GroupCommand::ScopedTransaction(..)
+                        | GroupCommand::Effect(_)
+                )
             )
     }
 

@@ -234,7 +234,8 @@ impl MemberReleases {
                 .map_err(Refusal::UnknownCommand);
         }
         if !replica.knows_transactions()
-            && let Ok(GroupCommand::Transaction(_)) = GroupCommand::decode_all(command.clone())
+            && let Ok(GroupCommand::Transaction(_) | GroupCommand::ScopedTransaction(..)) =
+                GroupCommand::decode_all(command.clone())
             && let Some(node) = self.known.find_older(TRANSACTIONS_FROM, membership().members())
         {
             return Err(Refusal::NoTransactions(node));

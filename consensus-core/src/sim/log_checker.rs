@@ -498,7 +498,8 @@ impl<'a> Replay<'a> {
             | GroupCommand::Repair(_)
             | GroupCommand::HandOver(_)
             | GroupCommand::Effect(_)
-            | GroupCommand::Transaction(_) => {
+            | GroupCommand::Transaction(_)
+            | GroupCommand::ScopedTransaction(..) => {
                 return Err(Rejection::Malformed);
             }
         };

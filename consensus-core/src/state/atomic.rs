@@ -16,6 +16,10 @@ impl Cx {
         command: impl FnOnce(&mut S, &mut Self) -> R,
         is_error: impl FnOnce(&R) -> bool,
     ) -> R {
+        // A transaction drops its own copy if a call fails, and otherwise repeats the same calls.
+        if std::mem::take(&mut self.is_undone_by_transaction) {
+            return command(state, self);
+        }
         // Until then, some replicas run a release that keeps the changes of a failed command.
         if since > 1 && self.version() < since {
             return command(state, self);

@@ -350,6 +350,12 @@ impl Key {
     }
 }
 
+impl std::borrow::Borrow<str> for Key {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -379,6 +385,8 @@ pub struct Cx<S = ()> {
     pub(crate) collected: Collected,
     /// Whether this is a `Cx<Self>`.
     is_typed: bool,
+    /// Whether the next command is an atomic one that a transaction calls.
+    pub(super) is_undone_by_transaction: bool,
     pub(super) bugs: Bugs<NodeMutant>,
     state: PhantomData<fn() -> S>,
 }
@@ -459,6 +467,7 @@ impl Cx {
             has_removed: false,
             collected: Collected::default(),
             is_typed: false,
+            is_undone_by_transaction: false,
             bugs: Bugs::default(),
             state: PhantomData,
         }
@@ -498,6 +507,7 @@ impl Cx {
             collected,
             rng: None,
             is_typed: true,
+            is_undone_by_transaction: false,
             bugs: self.bugs,
             state: PhantomData,
         }

@@ -81,3 +81,28 @@ fn money_survives_the_death_of_nodes() {
         assert_eq!(total(&cluster, id), Some(TOTAL), "node {id}");
     }
 }
+
+// Goal: over HTTP, a key with a scope pays once, also after all nodes were killed. A scope that the
+// transaction does not change is refused.
+#[test]
+fn scoped_key_survives_the_death_of_all_nodes() {
+    let mut cluster = Cluster::start_bank(3);
+    let pay = |cluster: &Cluster, field: &str, scope: &str| {
+        let calls = ["shop/1", "shop/2", "shop/3"].map(|key| {
+            json!({ "group": "bank", "key": key, "call": "deposit", "arguments": { "cents": 1 } })
+        });
+        let body = json!({ "calls": calls, field: scope, "timeout": "20s" }).to_string();
+        let headers = [("Idempotency-Key", "order-17")];
+        Http::new()
+            .send("POST", cluster.http(1), "/v1/transactions", &headers, &body)
+            .expect("the node runs")
+    };
+    pay(&cluster, "scope", "bank/shop").refused(400, "CX150");
+    assert_eq!(pay(&cluster, "scope", "bank/shop/1").json()["replies"], json!([1, 1, 1]));
+    cluster.kill_all();
+    cluster.start_idle_bank();
+    for field in ["scope", "transitional_scope"] {
+        assert_eq!(pay(&cluster, field, "bank/shop/1").json()["replies"], json!([1, 1, 1]));
+    }
+    assert_eq!(pay(&cluster, "scope", "bank/shop/2").json()["replies"], json!([2, 2, 2]));
+}

@@ -80,6 +80,12 @@ struct Run {
     /// Commits the transaction only once, even if you retry it with this key.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
+    /// The state to which the idempotency key belongs, such as bank/alice.
+    #[arg(long, value_name = "STATE", requires = "idempotency_key")]
+    scope: Option<String>,
+    /// Like --scope, but the key also counts as one without a scope.
+    #[arg(long, value_name = "STATE", requires = "idempotency_key", conflicts_with = "scope")]
+    transitional_scope: Option<String>,
     /// The time after which the transaction is aborted, such as 2s.
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
@@ -146,8 +152,15 @@ fn send(run: &Run) -> Result<http::Answer> {
     let calls = run.calls.split(|word| word == "+").map(parse);
     let calls: Vec<Value> = calls.collect::<Result<_>>()?;
     let mut transaction = json!({ "calls": calls });
-    if let Some(timeout) = &run.timeout {
-        transaction["timeout"] = timeout.clone().into();
+    let options = [
+        ("timeout", &run.timeout),
+        ("scope", &run.scope),
+        ("transitional_scope", &run.transitional_scope),
+    ];
+    for (field, value) in options {
+        if let Some(value) = value {
+            transaction[field] = value.as_str().into();
+        }
     }
     let addr = run.target.address()?;
     http::post_json(&addr, "/v1/transactions", &transaction, run.idempotency_key.as_deref())

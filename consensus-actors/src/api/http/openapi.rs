@@ -357,7 +357,9 @@ fn describe_route(route: &RouteInfo) -> Value {
             call["properties"]["arguments"] =
                 json!({ "type": "object", "additionalProperties": true });
             let mut body = object(json!({ "calls": { "type": "array", "items": call } }));
-            body["properties"]["timeout"] = text();
+            for field in ["timeout", "scope", "transitional_scope"] {
+                body["properties"][field] = text();
+            }
             Some(body)
         }
         _ => None,

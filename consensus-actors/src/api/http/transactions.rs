@@ -27,13 +27,21 @@ use crate::{
         json,
     },
     config::table::ELECTION_TIMEOUT,
-    group::{calls::encoding::idempotency_key, named_call::NamedCall, status::error_of_hang},
-    net::access::{Intent, Reach},
+    group::{
+        calls::{encoding::idempotency_key, node_request::Scope},
+        named_call::NamedCall,
+        status::error_of_hang,
+    },
+    net::access::{Intent, Principal, Reach},
     node::{
         Shared, access::authorization::authorize, health::open_transactions::open_transactions,
         regions::summary::describe_regions,
     },
-    transactions::{self, forced_decision::check_forced_decision},
+    transactions::{
+        self, PlannedCall,
+        forced_decision::check_forced_decision,
+        key::{CallersKey, two_scopes, unchanged_scope},
+    },
 };
 
 /// The maximum number of calls in a request.
@@ -46,6 +54,9 @@ struct Transaction<'a> {
     #[serde(borrow)]
     calls: Vec<CallInTransaction<'a>>,
     timeout: Option<String>,
+    /// The state to which the idempotency key belongs: `FAMILY/KEY`, or `GROUP`.
+    scope: Option<String>,
+    transitional_scope: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -65,6 +76,16 @@ struct CallInTransaction<'a> {
     texts: BTreeMap<String, String>,
 }
 
+impl CallInTransaction<'_> {
+    fn is_for(&self, scope: &str) -> bool {
+        let Some(rest) = scope.strip_prefix(&*self.group) else { return false };
+        match &self.key {
+            Some(key) => rest.strip_prefix('/') == Some(key),
+            None => rest.is_empty(),
+        }
+    }
+}
+
 const FORM: &str = "{\"calls\":[{\"group\":\"bank\",\"key\":\"alice\",\"call\":\"withdraw\",\
                     \"arguments\":{\"cents\":30}}]}";
 
@@ -75,42 +96,37 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     node.check_membership()?;
     let body = json::without_mark(&body);
     let transaction = json::check(&body).and_then(|()| serde_json::from_slice(&body));
-    let Transaction { calls, timeout } = transaction.map_err(|error| {
-        let message = format!("the body is not a transaction: {error}; write {FORM}");
-        Error::new(Code::MalformedBody, message)
-    })?;
+    let Transaction { calls, timeout, scope, transitional_scope } =
+        transaction.map_err(|error| {
+            let message = format!("the body is not a transaction: {error}; write {FORM}");
+            Error::new(Code::MalformedBody, message)
+        })?;
     if calls.is_empty() || calls.len() > CALLS_MAX {
         let message = format!("a transaction has 1 to {CALLS_MAX} calls, not {}", calls.len());
         return Err(Error::new(Code::InvalidArgument, message));
     }
+    if scope.is_some() && transitional_scope.is_some() {
+        return Err(two_scopes());
+    }
+    let is_transitional = transitional_scope.is_some();
+    let scope_name = scope.or(transitional_scope);
+    let mut scope = None;
     let mut planned = Vec::with_capacity(calls.len());
     for (position, requested) in calls.into_iter().enumerate() {
-        let state = requested.key.as_deref();
-        let names = requested.arguments.keys().chain(requested.texts.keys()).map(String::as_str);
-        arguments::check_names(names.collect()).map_err(|reason| {
-            Error::new(Code::InvalidArgument, format!("call {}: {reason}", position + 1))
-        })?;
-        let arguments = if requested.texts.is_empty() {
-            Arguments::Json(requested.arguments)
-        } else {
-            Arguments::Text(requested.texts.into_iter().collect())
-        };
-        let named =
-            NamedCall { state, name: &requested.call, arguments, eventual: Default::default() };
-        let call = node.catalog.group_of(&requested.group, state).and_then(|group| {
-            let is_command =
-                group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
-            let intent =
-                Intent { operation: &requested.call, is_command, reach: Reach::of_key(state) };
-            authorize(&node, &caller, &group, &intent)?;
-            group
-                .transaction_call(named)
-                .map(|ask| transactions::PlannedCall::Group { sink: group.sink(), ask })
-        });
-        planned.push(call.map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?);
+        let is_for_scope = scope_name.as_ref().is_some_and(|name| requested.is_for(name));
+        let call = plan_call(&node, &caller, requested)
+            .map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?;
+        if is_for_scope && call.is_command() {
+            scope = Some(Scope { call: position, is_transitional });
+        }
+        planned.push(call);
+    }
+    if let Some(name) = scope_name.filter(|_| scope.is_none()) {
+        return Err(unchanged_scope()
+            .with_prefix(&format!("scope {name:?}, read as FAMILY/KEY or GROUP: ")));
     }
     let key = header(&http, "Idempotency-Key", Code::InvalidKey)?;
-    let key = key.map(idempotency_key).transpose()?;
+    let key = CallersKey::new(key.map(idempotency_key).transpose()?, scope)?;
     let timeout = timeout.map(|timeout| timeout.into_duration()).transpose()?;
     let timeout = timeout.or(deadline(&http)?);
     let home = transactions::Home::Node(Arc::clone(&node.transactions));
@@ -119,6 +135,29 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
         replies.iter().map(|reply| arguments::to_json(reply)).collect::<Result<_>>()?;
     let token = Arc::new(SessionToken::of_several_logs());
     Ok(levels::ok_with_token(Some(token)).json(Replies { replies }))
+}
+
+fn plan_call(
+    node: &Shared,
+    caller: &Principal,
+    requested: CallInTransaction<'_>,
+) -> Result<PlannedCall> {
+    let state = requested.key.as_deref();
+    let names = requested.arguments.keys().chain(requested.texts.keys()).map(String::as_str);
+    arguments::check_names(names.collect())
+        .map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+    let arguments = if requested.texts.is_empty() {
+        Arguments::Json(requested.arguments)
+    } else {
+        Arguments::Text(requested.texts.into_iter().collect())
+    };
+    let named = NamedCall { state, name: &requested.call, arguments, eventual: Default::default() };
+    let group = node.catalog.group_of(&requested.group, state)?;
+    let is_command =
+        group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
+    let intent = Intent { operation: &requested.call, is_command, reach: Reach::of_key(state) };
+    authorize(node, caller, &group, &intent)?;
+    Ok(PlannedCall::Group { ask: group.transaction_call(named)?, sink: group.sink() })
 }
 
 /// A transaction is usually finished within this time, and not listed before that.

@@ -28,6 +28,17 @@ pub(crate) enum NodeRequest {
     NextIfShort { topic: Topic, after: u64 },
     /// Returns the version of the framework that the group uses.
     FrameworkVersion,
+    /// Runs a transaction whose idempotency key has a scope.
+    ScopedTransaction { calls: Vec<RemoteCall>, key: Bytes, scope: Scope, timeout: Duration },
+}
+
+/// The state to which the idempotency key of a transaction belongs.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Scope {
+    /// The position of a command that changes the state.
+    pub(crate) call: usize,
+    /// Whether the key also counts as one without a scope.
+    pub(crate) is_transitional: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use std::{
 
 use consensus_core::{
     NodeId,
+    internal::split_off_replies,
     transaction::{Answer, DEMAND_GRACE, Decision, TransactionCommand, TransactionId},
 };
 use tokio::{
@@ -198,8 +199,8 @@ async fn find_decision(
     } else {
         services.send_to_group(home, &TransactionCommand::Resolve { id, expires }, None).await?
     };
-    match answer {
-        Answer::Decided(decision) => Ok(decision),
+    match split_off_replies(answer) {
+        (Answer::Decided(decision), _) => Ok(decision),
         _ => Ok(None),
     }
 }

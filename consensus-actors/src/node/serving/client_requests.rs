@@ -1,6 +1,6 @@
 //! Runs streams and transactions for remote clients.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -16,8 +16,9 @@ use crate::{
     },
     group::{
         calls::{
+            encoding::idempotency_key,
             hangup::Hangup,
-            node_request::{NodeAnswer, NodeRequest, RemoteCall, compact},
+            node_request::{NodeAnswer, NodeRequest, RemoteCall, Scope, compact},
             router::Part,
         },
         hosted::Group,
@@ -31,7 +32,7 @@ use crate::{
         Shared,
         access::{authorization, request_roles},
     },
-    transactions::{Home, PlannedCall, run},
+    transactions::{Home, PlannedCall, key::CallersKey, run},
 };
 
 /// Starts a task that answers the request in `query`, of a client of the group `name`.
@@ -129,34 +130,40 @@ async fn answer(
             Ok(compact(&*router.routes()))
         }
         NodeRequest::Transaction { calls, key, timeout } => {
-            let plan = |RemoteCall { group, is_command, operation }| {
-                let group = node.catalog.group(&group)?;
-                authorize(node, caller, &group, &intent_of(&group, &operation, is_command)?)?;
-                let ask = match is_command {
-                    true => Ask::Command(operation),
-                    false => Ask::Query { query: operation, level: ReadLevel::Linearizable },
-                };
-                Ok(PlannedCall::Group { sink: group.sink(), ask })
-            };
-            let key = key
-                .map(|bytes| {
-                    crate::group::calls::encoding::idempotency_key(&String::from_utf8_lossy(&bytes))
-                })
-                .transpose()?;
-            let replies = run(
-                Home::Group(group.sink()),
-                calls.into_iter().map(plan).collect::<Result<_>>()?,
-                key,
-                Some(timeout),
-            )
-            .await?;
-            if replies.iter().map(Bytes::len).sum::<usize>() > REPLY_BYTES_MAX {
-                let message = format!(
-                    "the transaction is committed, but its replies exceed {REPLY_BYTES_MAX} bytes"
-                );
-                return Err(Error::new(Code::TooLarge, message).with_outcome(Outcome::Applied));
-            }
-            Ok(compact(&replies))
+            run_transaction(node, caller, group, calls, key, None, timeout).await
+        }
+        NodeRequest::ScopedTransaction { calls, key, scope, timeout } => {
+            run_transaction(node, caller, group, calls, Some(key), Some(scope), timeout).await
         }
     }
+}
+
+async fn run_transaction(
+    node: &Shared,
+    caller: &Principal,
+    group: &Group,
+    calls: Vec<RemoteCall>,
+    key: Option<Bytes>,
+    scope: Option<Scope>,
+    timeout: Duration,
+) -> Result<Bytes> {
+    let plan = |RemoteCall { group, is_command, operation }| {
+        let group = node.catalog.group(&group)?;
+        authorize(node, caller, &group, &intent_of(&group, &operation, is_command)?)?;
+        let ask = match is_command {
+            true => Ask::Command(operation),
+            false => Ask::Query { query: operation, level: ReadLevel::Linearizable },
+        };
+        Ok(PlannedCall::Group { sink: group.sink(), ask })
+    };
+    let key = key.map(|bytes| idempotency_key(&String::from_utf8_lossy(&bytes))).transpose()?;
+    let key = CallersKey::new(key, scope)?;
+    let calls = calls.into_iter().map(plan).collect::<Result<_>>()?;
+    let replies = run(Home::Group(group.sink()), calls, key, Some(timeout)).await?;
+    if replies.iter().map(Bytes::len).sum::<usize>() > REPLY_BYTES_MAX {
+        let message =
+            format!("the transaction is committed, but its replies exceed {REPLY_BYTES_MAX} bytes");
+        return Err(Error::new(Code::TooLarge, message).with_outcome(Outcome::Applied));
+    }
+    Ok(compact(&replies))
 }

@@ -241,7 +241,9 @@ impl Attempt<'_> {
                     Ok((reply, Location { node: peers.node(), process: None }))
                 }
                 (Vote::Conflict, _) => Err(NotPrepared::Conflict),
-                (_, Answered::Failed(error)) => Err(NotPrepared::Failed(error)),
+                (_, Answered::Failed(error) | Answered::Refused(error)) => {
+                    Err(NotPrepared::Failed(error))
+                }
                 (..) => {
                     let message = format!("{name:?} did not answer before the deadline");
                     Err(NotPrepared::Failed(Error::new(Code::Deadline, message)))

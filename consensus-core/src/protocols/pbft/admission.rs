@@ -100,9 +100,11 @@ impl State {
                     | EffectCommand::DropLetter(_) => false,
                 },
                 // The backups of an earlier release would refuse the whole batch.
-                Some(GroupCommand::DemandDecision { .. } | GroupCommand::JumpNumbers) => {
-                    is_replica && self.pace.is_some()
-                }
+                Some(
+                    GroupCommand::DemandDecision { .. }
+                    | GroupCommand::JumpNumbers
+                    | GroupCommand::ScopedTransaction(..),
+                ) => is_replica && self.pace.is_some(),
                 Some(GroupCommand::KeyLifetime(lifetime)) => {
                     is_replica && lifetime == self.config.byzantine.key_lifetime
                 }

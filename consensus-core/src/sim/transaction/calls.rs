@@ -105,6 +105,13 @@ impl Part {
 }
 
 impl Transaction {
+    /// Returns the group and the account to which the idempotency key belongs, if it has a scope.
+    pub(super) fn scope(&self) -> Option<(usize, usize)> {
+        let key = self.key.filter(|key| key % 3 > 0)?;
+        let part = self.changed().take(1 + key as usize % 2).last()?;
+        Some((part.group, part.steps.first()?.account))
+    }
+
     pub(super) fn roles(&self) -> Vec<Role> {
         self.parts.iter().map(|part| part.role).collect()
     }

@@ -90,9 +90,11 @@ impl<const LAZY: bool> World<LAZY> {
             let answer =
                 reply.as_ref().ok().and_then(|encoded| Answer::decode_all(encoded.clone()).ok());
             return match command.zip(answer) {
-                Some((GroupCommand::Transaction(command), answer)) => {
-                    self.check_transaction(site, command, answer)
-                }
+                Some((
+                    GroupCommand::Transaction(command)
+                    | GroupCommand::ScopedTransaction(command, _),
+                    answer,
+                )) => self.check_transaction(site, command, answer),
                 Some(_) | None => {
                     let what = format!("group {} answers a transaction with {reply:?}", site.group);
                     Err((Flaw::Invariant, what))
@@ -123,7 +125,9 @@ impl<const LAZY: bool> World<LAZY> {
             self.model.vote(*id, site.group);
         }
         match (command, answer) {
-            (TransactionCommand::Begin { id, .. }, Answer::Done) => self.model.begin_key(id),
+            (TransactionCommand::Begin { id, .. }, Answer::Done | Answer::Accepted { .. }) => {
+                self.model.begin_key(id)
+            }
             (TransactionCommand::Prepare { id, .. }, Answer::Accepted { replies }) => {
                 self.model.prepare(id, site, replies);
             }
@@ -132,7 +136,9 @@ impl<const LAZY: bool> World<LAZY> {
                 Answer::Accepted { replies },
             ) => self.model.commit(id, site, &replies, &others)?,
             (
-                TransactionCommand::Begin { id, .. } | TransactionCommand::Commit { id, .. },
+                TransactionCommand::Begin { id, .. }
+                | TransactionCommand::Prepare { id, .. }
+                | TransactionCommand::Commit { id, .. },
                 Answer::Repeated { replies, others },
             ) if !self.model.is_repeated(id, &replies, &others) => {
                 let what = format!("{id:?} gets other replies than the committed attempt");
@@ -146,10 +152,11 @@ impl<const LAZY: bool> World<LAZY> {
     /// Checks that a request that begins to wait for a lock completes no cycle of transactions that
     /// wait for each other without a limit.
     pub(super) fn check_waiting(&mut self, group: usize, entry: &Bytes) -> Result<(), Failure> {
-        let Some(GroupCommand::Transaction(
-            TransactionCommand::Prepare { id, .. }
-            | TransactionCommand::Commit { id, waits: true, .. },
-        )) = GroupCommand::in_entry(entry)
+        let entry = GroupCommand::in_entry(entry);
+        let Some(
+            &(TransactionCommand::Prepare { id, .. }
+            | TransactionCommand::Commit { id, waits: true, .. }),
+        ) = entry.as_ref().and_then(GroupCommand::transaction)
         else {
             return Ok(());
         };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     super::{failure::Failure, trace::What},
-    calls::{Ask, Transaction},
+    calls::{Ask, Transaction, name},
     groups::{content_of, id_of, participant},
     requests::{Content, Waiter},
     world::{COORDINATORS, SimEvent, World},
@@ -25,6 +25,7 @@ use crate::{
             Answer, Call, Coordinator, Decision, Effect, Event, Role, TransactionCommand,
             TransactionId, TransactionKey, TransactionQuery, Verdict, Vote,
             invariants::check_coordinator,
+            scope::{KeptReplies, KeyTask, scoped_key},
         },
     },
 };
@@ -73,6 +74,8 @@ pub(super) struct Attempt {
     /// The replies of each participant, and the index at which they were given.
     replies: Vec<(Vec<Bytes>, Index)>,
     is_home_prepared: bool,
+    /// The replies of the home, once it has committed.
+    home_replies: Vec<Bytes>,
     /// Whether the reads were compared with the model.
     are_reads_noted: bool,
     /// How the call ends instead of being refused, because of its idempotency key.
@@ -153,14 +156,17 @@ impl<const LAZY: bool> World<LAZY> {
         };
         let ahead = self.clients.get(number % COORDINATORS).map_or(0, |client| client.ahead);
         let mut out = Vec::new();
-        let is_keyed = transaction.key.is_some();
-        let coordinator = Coordinator::start(transaction.roles(), is_ordered, is_keyed, &mut out);
+        // A key with a scope may be claimed, but need not be.
+        let skips_claim = transaction.scope().is_some() && !id.0.is_multiple_of(3);
+        let claims_key = transaction.key.is_some() && !skips_claim;
+        let coordinator = Coordinator::start(transaction.roles(), is_ordered, claims_key, &mut out);
         let attempt = Attempt {
             call: number,
             coordinator: coordinator.with_bugs(self.bugs),
             expires: self.wall(ahead) + lifetime,
             replies: vec![(Vec::new(), Index::ZERO); transaction.parts.len()],
             is_home_prepared: false,
+            home_replies: Vec::new(),
             are_reads_noted: false,
             outcome_of_key: None,
             is_told: false,
@@ -277,7 +283,9 @@ impl<const LAZY: bool> World<LAZY> {
             let answer = Answer::decode_all(reply.ok()?).ok()?;
             Some((answer, index))
         });
-        if let Some((answer @ (Answer::Repeated { .. } | Answer::Superseded), _)) = &answer {
+        if let Some((answer @ (Answer::Repeated { .. } | Answer::Superseded), _)) = &answer
+            && effect != Effect::Resolve
+        {
             let is_repeated = matches!(answer, Answer::Repeated { .. });
             attempt.outcome_of_key =
                 Some(if is_repeated { Ended::Answered } else { Ended::Unknown });
@@ -353,7 +361,10 @@ impl Attempt {
         let part = |at: usize| self.transaction.parts.get(at);
         let group = |at: usize| part(at).map_or(home, |part| part.group);
         let (to, command, until) = match effect {
-            Effect::Begin => (home, TransactionCommand::Begin { id, key: self.key()? }, deadline),
+            Effect::Begin => {
+                let to = self.transaction.scope().map_or(home, |(group, _)| group);
+                (to, TransactionCommand::Begin { id, key: self.key()? }, deadline)
+            }
             Effect::Read(at) => {
                 let query = TransactionQuery::Read(part(at)?.queries()).to_request();
                 return Some((group(at), Content::Query(query), deadline));
@@ -380,14 +391,37 @@ impl Attempt {
             Effect::Forget => (home, TransactionCommand::Forget { ids: vec![id] }, now),
             Effect::Answer(_) => return None,
         };
-        Some((to, content_of(command), until))
+        Some((to, content_of(&command, self.key_task(effect, to).as_ref()), until))
+    }
+
+    /// Returns what the entry for an effect does for a key with a scope.
+    fn key_task(&self, effect: Effect, receiver: usize) -> Option<KeyTask> {
+        let (scope, _) = self.transaction.scope()?;
+        if receiver != scope {
+            return (effect == Effect::Commit).then_some(KeyTask::KeepReplies);
+        }
+        if let Effect::Finish(_, Decision::Commit) = effect {
+            let replies = KeptReplies::new(self.home_replies.clone(), self.encoded_replies());
+            return Some(KeyTask::Store(replies));
+        }
+        let has_calls = matches!(effect, Effect::Prepare { .. })
+            || (effect == Effect::Commit && !self.is_home_prepared);
+        self.key().filter(|_| has_calls).map(KeyTask::Check)
+    }
+
+    fn encoded_replies(&self) -> Bytes {
+        let replies: Vec<&Vec<Bytes>> = self.replies.iter().map(|(replies, _)| replies).collect();
+        rmp_serde::to_vec(&replies).expect("replies can be encoded").into()
     }
 
     fn key(&self) -> Option<TransactionKey> {
         let key = self.transaction.key?;
         // Keys of single commands are the numbers of their callers, too, and they are other ones.
         let key = Bytes::from(format!("transaction-{key}"));
-        Some(TransactionKey { key, digest: 7 })
+        Some(match self.transaction.scope() {
+            Some((_, account)) => scoped_key(name(account).as_bytes(), &key, 7),
+            None => TransactionKey { key, digest: 7 },
+        })
     }
 
     #[cfg_attr(not(feature = "mutants"), inline)]
@@ -396,15 +430,14 @@ impl Attempt {
         let home = parts.iter().find(|part| part.role == Role::Home);
         let calls = if self.is_home_prepared { None } else { home.map(|home| home.calls()) };
         let others = parts.iter().filter(|part| matches!(part.role, Role::Group | Role::Service));
-        let replies: Vec<&Vec<Bytes>> = self.replies.iter().map(|(replies, _)| replies).collect();
         TransactionCommand::Commit {
             id,
             expires: self.expires,
             waits: self.coordinator.may_commit_wait(),
-            key: self.key(),
+            key: self.key().filter(|_| self.transaction.scope().is_none()),
             calls: calls.unwrap_or_default(),
             participants: others.map(|part| participant(part.group)).collect(),
-            replies: rmp_serde::to_vec(&replies).expect("replies can be encoded").into(),
+            replies: self.encoded_replies(),
         }
     }
 
@@ -422,8 +455,16 @@ impl Attempt {
             }
             (_, answer) => answer.map(|(answer, _)| answer),
         };
+        if let Effect::Commit | Effect::Resolve = effect
+            && let Some(Answer::Accepted { replies } | Answer::Repeated { replies, .. }) = &answer
+        {
+            self.home_replies.clone_from(replies);
+        }
         match (effect, answer) {
-            (Effect::Begin, Some(Answer::Done)) => Some(Event::Begun),
+            (Effect::Resolve, Some(Answer::Repeated { .. })) => {
+                Some(Event::Resolved(Decision::Commit))
+            }
+            (Effect::Begin, Some(Answer::Done | Answer::Accepted { .. })) => Some(Event::Begun),
             (Effect::Check(at), answer) => {
                 Some(Event::Checked(at, answer == Some(Answer::IsUnchanged(true))))
             }

@@ -39,12 +39,13 @@ use crate::{
     server::{Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput},
     state::{
         replica::{
-            AnyReplica, Body, ClockReading, Envelope, GroupCommand, Reply, StateType, Versions,
+            AnyReplica, Body, ClockReading, Envelope, Reply, StateType, Versions,
             invariants::Checks,
         },
         state_machine::{Key, StateMachine},
         transaction::{
-            Action, Answer, Decision, Mutant, Participant, Parts, TransactionCommand, TransactionId,
+            Action, Answer, Mutant, Participant, Parts, TransactionCommand, TransactionId,
+            scope::KeyTask,
         },
     },
 };
@@ -393,30 +394,26 @@ impl<const LAZY: bool> World<LAZY> {
 
     fn recover(&mut self, at: usize, action: Action) {
         let Some(group) = self.groups.get_mut(at) else { return };
-        let term = group.term;
-        let client = COORDINATORS + at;
-        let until = self.now + Duration::from_secs(1);
-        let (id, requests) = match action {
+        let (id, to, command) = match action {
             Action::Resolve { id, home, expires } => {
                 let home = place_of(&Participant::Group(home));
-                (id, vec![(None, home, TransactionCommand::Resolve { id, expires })])
+                (id, home, TransactionCommand::Resolve { id, expires })
             }
             Action::Override { id, decision } => {
-                (id, vec![(None, at, TransactionCommand::Override { id, decision })])
+                (id, at, TransactionCommand::Override { id, decision })
             }
+            // The home first reads the replies that its decision may keep.
             Action::Finish { id, participants } => {
-                let places: SortedSet<usize> = participants.iter().map(place_of).collect();
-                let command = TransactionCommand::Finish { id, decision: Decision::Commit };
-                group.finishing.insert(id, places.clone());
-                let requests =
-                    places.into_iter().map(|place| (Some(place), place, command.clone()));
-                (id, requests.collect())
+                group.finishing.insert(id, participants.iter().map(place_of).collect());
+                (id, at, TransactionCommand::Resolve { id, expires: WallTime(u64::MAX) })
             }
         };
-        for (participant, to, command) in requests {
-            let waiter = Waiter::Leader(Duty { group: at, term, id, participant });
-            self.request(client, to, content_of(command), waiter, until);
-        }
+        let waiter = Waiter::Leader(Duty { group: at, term: group.term, id, participant: None });
+        self.request_as_leader(at, to, content_of(&command, None), waiter);
+    }
+
+    fn request_as_leader(&mut self, at: usize, to: usize, content: Content, waiter: Waiter) {
+        self.request(COORDINATORS + at, to, content, waiter, self.now + Duration::from_secs(1));
     }
 
     pub(super) fn on_leaders_answer(&mut self, duty: Duty, reply: Option<(Reply, Index)>) {
@@ -425,11 +422,25 @@ impl<const LAZY: bool> World<LAZY> {
             return;
         };
         let answer = reply.and_then(|(reply, _)| Answer::decode_all(reply.ok()?).ok());
+        let Some((answer, task)) = answer.map(Answer::split_off_replies) else { return };
         let command = match (participant, answer) {
-            (None, Some(Answer::Decided(Some(decision)))) => {
-                TransactionCommand::Finish { id, decision }
+            (None, Answer::Decided(Some(decision))) => {
+                let finish = TransactionCommand::Finish { id, decision };
+                if let Some(open) = group.finishing.get(&id).cloned() {
+                    for place in open {
+                        let waiter = Waiter::Leader(Duty { participant: Some(place), ..duty });
+                        self.request_as_leader(
+                            at,
+                            place,
+                            content_of(&finish, task.as_ref()),
+                            waiter,
+                        );
+                    }
+                    return;
+                }
+                finish
             }
-            (Some(participant), Some(Answer::Finished { .. })) => {
+            (Some(participant), Answer::Finished { .. }) => {
                 let Some(open) = group.finishing.get_mut(&id) else { return };
                 open.remove(&participant);
                 if !open.is_empty() {
@@ -441,17 +452,11 @@ impl<const LAZY: bool> World<LAZY> {
             (_, _) => return,
         };
         self.tally.recovered += 1;
-        self.request(
-            COORDINATORS + at,
-            at,
-            content_of(command),
-            Waiter::Nobody,
-            self.now + Duration::from_secs(1),
-        );
+        self.request_as_leader(at, at, content_of(&command, task.as_ref()), Waiter::Nobody);
     }
 }
 
 /// Returns an entry of a transaction as the content of a request.
-pub(super) fn content_of(command: TransactionCommand) -> Content {
-    Content::Command(GroupCommand::Transaction(command).encoded().into())
+pub(super) fn content_of(command: &TransactionCommand, task: Option<&KeyTask>) -> Content {
+    Content::Command(command.to_request_with(task))
 }

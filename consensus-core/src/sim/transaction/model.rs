@@ -298,7 +298,7 @@ impl Model {
             let what = format!("{id:?} changes the total from {} to {total}", self.total);
             return Err((Flaw::Durability, what));
         }
-        self.commit_key(id, transaction.key, (replies.to_vec(), others.clone()))
+        self.commit_key(id, &transaction, (replies.to_vec(), others.clone()))
     }
 
     // Idempotency keys.
@@ -314,16 +314,17 @@ impl Model {
     fn commit_key(
         &mut self,
         id: TransactionId,
-        key: Option<u64>,
+        transaction: &Transaction,
         replies: (Vec<Bytes>, Bytes),
     ) -> Result<(), Contradiction> {
-        let Some(key) = key else { return Ok(()) };
+        let Some(key) = transaction.key else { return Ok(()) };
         let record = self.keys.entry(key).or_default();
         if record.committed.replace(replies).is_some() {
             let what = format!("{id:?} is the second transaction that is committed for key {key}");
             return Err((Flaw::ExactlyOnce, what));
         }
-        if record.latest != Some(id) {
+        let needs_claim = record.latest.is_some() || transaction.scope().is_none();
+        if needs_claim && record.latest != Some(id) {
             let what = format!("{id:?} is committed, although a later attempt has begun");
             return Err((Flaw::Outcome, what));
         }

@@ -31,6 +31,7 @@ pub enum NotAdmitted {
 
 /// An action that is due for a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "duties are rare, and the variant is public")]
 pub enum Duty {
     /// Put this command into the log, in its own session.
     Raise(GroupCommand),
@@ -191,8 +192,9 @@ pub(crate) fn check_each<E>(
     if let Some(effect) = EffectCommand::in_request(command) {
         return effect.commands().into_iter().try_for_each(check);
     }
-    let Ok(GroupCommand::Transaction(transaction)) =
-        GroupCommand::decode_all(Bytes::copy_from_slice(command))
+    let Ok(
+        GroupCommand::Transaction(transaction) | GroupCommand::ScopedTransaction(transaction, _),
+    ) = GroupCommand::decode_all(Bytes::copy_from_slice(command))
     else {
         return Ok(());
     };

@@ -28,7 +28,7 @@ use crate::{
     state::{
         effects::Options,
         index::IndexedStates,
-        state_machine::{Cx, Key, StateError, StateMachine},
+        state_machine::{Cx, Key, StateError, StateMachine, operation_name},
         transaction::{Call, Parts},
     },
 };
@@ -62,6 +62,7 @@ pub struct StateType {
     pub(crate) locate: fn(&mut dyn Read, StateError) -> StateError,
     pub(crate) default: fn() -> Box<dyn AnyState>,
     pub(crate) is_family: bool,
+    atomic_commands: &'static [(&'static str, u32)],
     pub(super) since: fn(&str) -> u32,
     /// Creates the place for a single command, or for a batch of so many.
     pub(super) commands: fn(Option<usize>) -> Box<dyn Commands>,
@@ -89,6 +90,7 @@ impl StateType {
                 locate: locate::<S>,
                 default: || Box::new(S::default()),
                 is_family: S::IS_FAMILY,
+                atomic_commands: S::ATOMIC_COMMANDS,
                 since: S::since,
                 commands: |batch| Box::new(Typed::<S>::new(batch)),
             }
@@ -105,6 +107,11 @@ impl StateType {
     /// Returns whether some command can be part of a transaction.
     pub(crate) fn has_transactions(&self) -> bool {
         self.interface.commands.iter().any(|command| (self.is_transactional)(command.name))
+    }
+
+    /// Returns whether an encoded command is a `#[command(atomic)]`.
+    pub(crate) fn is_atomic(&self, command: &[u8]) -> bool {
+        self.atomic_commands.iter().any(|(name, _)| operation_name(command) == Some(name))
     }
 
     /// Returns the key of a call, unless decoding the call fails or panics.

@@ -21,7 +21,7 @@ use crate::{
         effects::EffectCommand,
         replica::{Batch, EnvelopeRef, Versions, repair::RepairStep},
         spans::Step,
-        transaction::{TransactionCommand, TransactionId},
+        transaction::{TransactionCommand, TransactionId, scope::KeyTask},
     },
 };
 
@@ -80,9 +80,20 @@ pub enum GroupCommand {
     /// The numbers of a group that is new in a restored cluster jump above those of the old one.
     #[doc(hidden)]
     JumpNumbers,
+    /// An entry of a transaction whose idempotency key belongs to one of its states.
+    #[doc(hidden)]
+    ScopedTransaction(TransactionCommand, KeyTask),
 }
 
 impl GroupCommand {
+    /// Returns the entry of a transaction, if this is one.
+    pub(crate) fn transaction(&self) -> Option<&TransactionCommand> {
+        let (Self::Transaction(command) | Self::ScopedTransaction(command, _)) = self else {
+            return None;
+        };
+        Some(command)
+    }
+
     /// Returns the framework's command in an entry of the log, if the entry has one.
     #[inline]
     pub fn in_entry(entry: &[u8]) -> Option<Self> {
@@ -118,6 +129,7 @@ impl GroupCommand {
             Self::in_entry(entry),
             Some(
                 Self::DemandDecision { .. }
+                    | Self::ScopedTransaction(TransactionCommand::Finish { .. }, _)
                     | Self::Transaction(
                         TransactionCommand::Finish { .. }
                             | TransactionCommand::Forget { .. }
@@ -158,11 +170,19 @@ impl GroupCommand {
 impl TransactionCommand {
     /// Returns the entry as a client sends it: as an encoded [`GroupCommand::Transaction`].
     pub fn to_request(&self) -> Bytes {
+        self.to_request_with(None)
+    }
+
+    /// Does the same for an entry that may have a task for an idempotency key.
+    pub(crate) fn to_request_with(&self, task: Option<&KeyTask>) -> Bytes {
         /// Has room for a few short calls.
         const USUAL_BYTES: usize = 192;
         let mut bytes = Vec::with_capacity(USUAL_BYTES);
         bytes.extend([MARK, TRANSACTION_TAG]);
         self.encode(&mut bytes);
+        if let Some(task) = task {
+            task.encode(&mut bytes);
+        }
         bytes.into()
     }
 }
@@ -206,6 +226,11 @@ impl Encode for GroupCommand {
                 out.push(TRANSACTION_TAG);
                 command.encode(out);
             }
+            Self::ScopedTransaction(command, task) => {
+                out.push(TRANSACTION_TAG);
+                command.encode(out);
+                task.encode(out);
+            }
             Self::DemandDecision { id, expires } => {
                 out.push(10);
                 id.encode(out);
@@ -227,7 +252,13 @@ impl Decode for GroupCommand {
             }
             2 => Ok(Self::PassOver { index: Index(take_u64(input)?) }),
             3 => Ok(Self::Advance { to: WallTime(take_u64(input)?) }),
-            TRANSACTION_TAG => TransactionCommand::decode(input).map(Self::Transaction),
+            TRANSACTION_TAG => {
+                let command = TransactionCommand::decode(input)?;
+                if input.is_empty() {
+                    return Ok(Self::Transaction(command));
+                }
+                Ok(Self::ScopedTransaction(command, KeyTask::decode(input)?))
+            }
             // The tags 5 and 6 are those of batches.
             7 => Ok(Self::KeyLifetime(Duration::from_millis(take_u64(input)?))),
             EffectCommand::TAG => from_compact(&std::mem::take(input), "command").map(Self::Effect),

@@ -91,14 +91,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match split_key(command) {
             // A key that an earlier version has stored counts for the whole group until it expires.
             Some((state, _)) if is_scoped && !self.keys.contains(&key) => {
-                Cow::Owned(match self.layout() {
-                    Layout::Hash => scoped_to_state(state, &key),
-                    Layout::Range => {
-                        [&[0xfc], &*with_key(&String::from_utf8_lossy(state), &key)].concat()
-                    }
-                })
+                Cow::Owned(self.key_of_state(state, &key))
             }
             Some(_) | None => key,
+        }
+    }
+
+    /// Returns the name of a key that belongs to one state, and moves with it.
+    pub(super) fn key_of_state(&self, state: &[u8], key: &[u8]) -> Vec<u8> {
+        match self.layout() {
+            Layout::Hash => scoped_to_state(state, key),
+            Layout::Range => [&[0xfc], &*with_key(&String::from_utf8_lossy(state), key)].concat(),
         }
     }
 

@@ -10,6 +10,7 @@
 //! A caller's key is UTF-8. Keys with a narrower scope begin with a byte that UTF-8 does not use:
 //! 0xfd for the framework's own notes, 0xfe for one state of a family, and 0xff for transactions.
 //! After 0xfe comes the hash of the state's key. The layout `range` has 0xfc and that key instead.
+//! In the key of a transaction that belongs to one state, 0xff follows that state.
 
 use std::{
     borrow::Cow,
@@ -257,7 +258,7 @@ impl Keys {
         let mut sum = 0_u64;
         for (number, record) in self.log.iter_from(self.log.first_from(time)) {
             let key = unpacked(&record.key);
-            if KeyState::is_committed_claim(&key, self.reply(number, &record).ok()) {
+            if KeyState::is_committed_claim(after_state(&key), self.reply(number, &record).ok()) {
                 sum = sum.wrapping_add(twox_hash::XxHash3_64::oneshot(&key));
             }
         }
@@ -425,6 +426,12 @@ impl Keys {
 /// Returns whether a key belongs to one state or to one transaction.
 fn has_scope(key: &[u8]) -> bool {
     matches!(key.first(), Some(0xfc | 0xfe | 0xff))
+}
+
+/// Returns what follows the state in a key that belongs to one, and any other key unchanged.
+fn after_state(key: &[u8]) -> &[u8] {
+    let in_range = key.strip_prefix(&[0xfc]).and_then(split_key).map(|(_, rest)| rest);
+    in_range.or_else(|| without_scope(key)).unwrap_or(key)
 }
 
 /// Returns whether a key belongs to a span; `None` if it has no scope.

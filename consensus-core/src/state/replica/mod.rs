@@ -46,6 +46,7 @@ mod size_sample;
 mod spans;
 mod stopped;
 pub(crate) mod stored;
+mod transaction_keys;
 mod transactions;
 mod typed;
 mod voter_clocks;
@@ -662,13 +663,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             GroupCommand::JumpNumbers => self.jump_numbers(),
             GroupCommand::DemandDecision { id, expires } => self.answer_demand(id, expires),
             GroupCommand::Effect(command) => self.execute_effect_command(command),
-            GroupCommand::Transaction(command) => {
-                let reply = self.execute_transaction(command);
-                let collected = self.transactions.take_effects();
-                self.discarded_field = collected.discarded_field.or(self.discarded_field);
-                self.effects.store(collected, self.state_type.effects.events);
-                self.withhold_fields();
-                reply
+            GroupCommand::Transaction(command) => self.execute_transaction(command, None),
+            GroupCommand::ScopedTransaction(command, task) => {
+                self.execute_transaction(command, Some(task))
             }
         }
     }

@@ -7,7 +7,7 @@ use super::{
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
     group_command::{GroupCommand, MARK},
-    keys::{KEY_SETTINGS_FROM, earlier, unquoted},
+    keys::{KEY_SETTINGS_FROM, earlier},
     mutant::Mutant,
     program::Versions,
     stopped::StopReason,
@@ -22,7 +22,7 @@ use crate::{
         keyed::{STATE_KEY_BYTES_MAX, split_key, with_key},
         spans::Action,
         state_machine::operation_name,
-        transaction::{Call, TransactionCommand, TransactionQuery},
+        transaction::{Call, TransactionCommand, TransactionQuery, scope::KeyTask},
     },
 };
 
@@ -65,7 +65,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Ok(GroupCommand::JumpNumbers)) if !self.knows_number_jump() => {
                 return Err("not all members of the group know jumps of numbers yet".to_owned());
             }
-            Some(Ok(GroupCommand::Transaction(transaction))) => {
+            Some(Ok(GroupCommand::ScopedTransaction(..))) if !self.knows_scopes() => {
+                return Err("not all members of the group know keys with a scope yet".to_owned());
+            }
+            Some(Ok(
+                GroupCommand::Transaction(transaction)
+                | GroupCommand::ScopedTransaction(transaction, _),
+            )) => {
                 return self.check_transaction(&transaction).map(|()| None);
             }
             Some(Ok(GroupCommand::Effect(effect))) => {
@@ -121,7 +127,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             Some(_) | None => Ok(()),
         };
-        if let Some(Ok(GroupCommand::Transaction(command))) = group_command(request) {
+        if let Some(Ok(entry)) = group_command(request)
+            && let Some(command) = entry.transaction()
+        {
             for Call::Command(operation) | Call::Query(operation) in command.calls() {
                 check(operation)?;
             }
@@ -217,15 +225,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             | GroupCommand::Advance { .. }
             | GroupCommand::JumpNumbers
             | GroupCommand::DemandDecision { .. }
-            | GroupCommand::Effect(_)
-            | GroupCommand::Transaction(_) => {}
-        }
-        match group_command {
-            GroupCommand::Transaction(transaction) if self.knows_transactions() => {
-                self.read_transaction(transaction)
+            | GroupCommand::Effect(_) => {}
+            GroupCommand::Transaction(command) | GroupCommand::ScopedTransaction(command, _) => {
+                if self.knows_transactions() {
+                    self.read_transaction(command)?;
+                }
             }
-            group_command => Ok(Read::Group(Box::new(group_command))),
         }
+        Ok(Read::Group(Box::new(group_command)))
     }
 
     #[inline]
@@ -288,12 +295,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(group_command) = group_command(command)
             && !matches!(group_command, Ok(GroupCommand::Effect(_)))
         {
-            let Ok(GroupCommand::Transaction(TransactionCommand::Begin { key, .. })) =
-                group_command
+            let Ok(
+                GroupCommand::Transaction(TransactionCommand::Begin { key, .. })
+                | GroupCommand::ScopedTransaction(_, KeyTask::Check(key)),
+            ) = group_command
             else {
                 return false;
             };
-            return is_full_for(&unquoted(&key.key));
+            return is_full_for(&self.stored_transaction_key(&key));
         }
         if let BodyRef::Keyed { key, .. } = &body
             && is_full_for(&self.stored_key(key, command))

@@ -292,7 +292,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
         if versions.framework >= TRANSACTIONS_FROM {
-            self.transactions.put(versions.framework, out);
+            self.transactions.put(versions.framework, self.node_bugs, out);
         }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);

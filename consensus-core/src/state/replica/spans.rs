@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply,
-    keys::MOVED_KEYS_REMOVED_FROM, pages::ReadPage, transactions::FORMER_HOMES,
+    keys::MOVED_KEYS_REMOVED_FROM, pages::ReadPage, transaction_keys::FORMER_HOMES,
 };
 use crate::{
     base::{
@@ -230,7 +230,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         match command {
             TransactionCommand::Begin { key, .. } => {
-                key.claimed().map_or(Ok(()), |claimed| self.check_key(claimed, true))
+                let scope = self.scope_of(key).map(|(state, _)| state);
+                let owner = scope.filter(|_| !self.node_bugs.has(NodeMutant::MovedScopeClaimed));
+                owner.or_else(|| key.claimed()).map_or(Ok(()), |owner| self.check_key(owner, true))
             }
             TransactionCommand::Commit { .. } if self.owns_nothing() => Err(Rejection::Moved),
             // A commit gets `Moved` even for a frozen key. It must not wait for the hand-over,
@@ -286,7 +288,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(checked) => checked,
             // Entries of transactions and messages have no single key, and need their own checks.
             None => match GroupCommand::decode_all(command) {
-                Ok(GroupCommand::Transaction(command)) => self.check_transaction_keys(&command),
+                Ok(
+                    GroupCommand::Transaction(command)
+                    | GroupCommand::ScopedTransaction(command, _),
+                ) => self.check_transaction_keys(&command),
                 Ok(GroupCommand::Effect(command)) => self.check_effect_keys(&command),
                 Ok(_) | Err(_) => Ok(()),
             },

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 
 use super::{
-    AnyState, Read, Rejection, Replica, Reply,
+    AnyState, Rejection, Replica, Reply,
     group_command::{GroupCommand, MARK},
-    keys::{SCOPED_KEYS_FROM, unquoted},
     reply::collect_reply,
 };
 use crate::{
@@ -21,19 +20,14 @@ use crate::{
         keyed::split_key,
         state_machine::{Key, operation_name},
         transaction::{
-            Answer, Blocked, Call, DEMANDS_FROM, KeyHome, KeyState, LockTable, Mutant, Parts,
-            Position, Site, TransactionCommand, TransactionId, TransactionKey, TransactionQuery,
-            Unfinished,
-            key::{JOINS_FROM, yields_to},
+            Answer, Blocked, Call, DEMANDS_FROM, LockTable, Mutant, Parts, Position, Site,
+            TransactionCommand, TransactionId, TransactionQuery, Unfinished, scope::KeyTask,
         },
     },
 };
 
 /// The first version of the framework in which groups take part in transactions.
 pub const TRANSACTIONS_FROM: u32 = 2;
-
-/// This note is in the table of keys as long as former homes may have keys of an earlier release.
-pub(super) const FORMER_HOMES: &[u8] = b"\xfdformer homes";
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Enables known bugs of transactions, for tests that must detect them.
@@ -135,26 +129,36 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Carries out an entry of a transaction.
-    pub(super) fn execute_transaction(&mut self, command: TransactionCommand) -> Reply {
+    pub(super) fn execute_transaction(
+        &mut self,
+        command: TransactionCommand,
+        task: Option<KeyTask>,
+    ) -> Reply {
+        let reply = self.answer_entry(command, task);
+        let collected = self.transactions.take_effects();
+        self.discarded_field = collected.discarded_field.or(self.discarded_field);
+        self.effects.store(collected, self.state_type.effects.events);
+        self.withhold_fields();
+        reply
+    }
+
+    fn answer_entry(&mut self, command: TransactionCommand, task: Option<KeyTask>) -> Reply {
         // A leader of an earlier release may have accepted the entry. Its replica skips it, too.
         if !self.knows_transactions() {
             return Err(Rejection::Malformed);
         }
+        // A snapshot of an earlier version could not keep the key of a branch.
+        if task.is_some() && !self.knows_scopes() {
+            return Err(Rejection::Malformed);
+        }
         self.enter_transaction(&command)?;
-        let key = match &command {
-            TransactionCommand::Begin { id, key } => return self.begin_transaction(*id, key),
-            TransactionCommand::Commit { id, key: Some(key), .. } => {
-                if let Some(reply) = self.check_transaction_key(*id, key) {
-                    return reply;
-                }
-                Some(key.clone())
-            }
-            _ => None,
-        };
-        let others = match &command {
-            TransactionCommand::Commit { replies, .. } => replies.clone(),
-            _ => Bytes::new(),
-        };
+        if let TransactionCommand::Begin { id, key } = &command {
+            return self.begin_transaction(*id, key);
+        }
+        if let Some(refusal) = self.refusal_by_keys(&command, task.as_ref())? {
+            return Ok(refusal.encoded().into());
+        }
+        let held_key = self.transactions.key_released_by(&command).cloned();
         let position = Position {
             group: self.group,
             index: self.seen_index(),
@@ -165,128 +169,24 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.transactions.applied = self.applied;
         let observer = self.observation.as_ref().map(|observation| observation.observer);
         let site = Site { position, observer, kept_fields: self.kept_fields.as_deref() };
-        let answer = match self.transactions.apply(&mut self.machine, site, command) {
+        let answer = match self.transactions.apply(&mut self.machine, site, &command) {
             Ok(answer) => answer,
             Err(Blocked) => return Err(Rejection::Locked),
         };
-        if let (Some(key), Answer::Accepted { replies }) = (key, &answer) {
-            let committed = KeyState::Committed { replies: replies.clone(), others };
-            self.set_key_state(&key, &committed);
+        if let Answer::Accepted { replies } = &answer {
+            self.record_keys(command, task, held_key, replies);
+        } else if matches!(answer, Answer::Finished { .. } | Answer::Done) {
+            self.record_keys(command, task, held_key, &[]);
         }
         self.encode(&answer)
     }
 
     /// Encodes a value with at most one allocation.
-    fn encode(&mut self, value: &dyn Encode) -> Reply {
+    pub(super) fn encode(&mut self, value: &dyn Encode) -> Reply {
         collect_reply(&mut self.scratch, |out| {
             value.encode(out);
             Ok(())
         })
-    }
-
-    /// Notes, before the group is raised to `framework`, that it has had transactions whose calls
-    /// chose their homes.
-    pub(super) fn note_former_homes(&mut self, framework: u32) {
-        if (TRANSACTIONS_FROM..SCOPED_KEYS_FROM).contains(&self.versions.framework)
-            && framework >= SCOPED_KEYS_FROM
-            && !self.transactions.bugs().has(Mutant::FormerHomeUnchecked)
-        {
-            self.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
-        }
-    }
-
-    /// Notes the latest attempt with an idempotency key. Earlier ones can no longer commit.
-    fn begin_transaction(&mut self, id: TransactionId, key: &TransactionKey) -> Reply {
-        self.expire_keys();
-        let is_scoped = self.versions.framework >= SCOPED_KEYS_FROM;
-        let mut state = self.key_state(key)?;
-        if let Some(Ok(KeyState::Claimed(by))) = state
-            && by != id
-            && yields_to(id, by)
-            && self.versions.framework >= JOINS_FROM
-        {
-            return self.encode(&Answer::Locked { by });
-        }
-        if state.is_some() && is_scoped && self.is_undecided_here(key) {
-            self.keys.forget(&unquoted(&key.key));
-            state = None;
-        }
-        let answer = match state {
-            Some(Ok(KeyState::Committed { replies, others })) => {
-                Answer::Repeated { replies, others }
-            }
-            Some(Err(answer)) => answer,
-            None if is_scoped && key.claimed().is_some() => {
-                self.add_key_state(key, &KeyState::Claimed(id));
-                let has_former = self.keys.contains(FORMER_HOMES);
-                if has_former { KeyHome::OwnAfterFormer } else { KeyHome::Own }.answer()
-            }
-            Some(Ok(KeyState::Begun(_) | KeyState::Claimed(_))) | None => {
-                self.set_key_state(key, &KeyState::Begun(id));
-                KeyHome::Former.answer()
-            }
-        };
-        self.encode(&answer)
-    }
-
-    /// Returns whether this group stores the decision for a key, and no attempt is committed. The
-    /// key can then be used for other calls.
-    fn is_undecided_here(&self, key: &TransactionKey) -> bool {
-        let Some((_, Ok(state))) = self.keys.get(&unquoted(&key.key)) else { return false };
-        match KeyState::decode_all(state) {
-            Ok(KeyState::Claimed(_)) => true,
-            Ok(KeyState::Begun(_)) => {
-                key.claimed().is_none() || self.transactions.bugs().has(Mutant::FormerClaimReplaced)
-            }
-            Ok(KeyState::Committed { .. }) | Err(_) => false,
-        }
-    }
-
-    /// Returns the answer to an attempt that must not commit because of its key. Only the attempt
-    /// that began last may commit. So when it has failed, no attempt takes effect later.
-    fn check_transaction_key(&mut self, id: TransactionId, key: &TransactionKey) -> Option<Reply> {
-        self.expire_keys();
-        let answer = match self.key_state(key) {
-            Err(rejection) => return Some(Err(rejection)),
-            // The entry that announced the attempt has expired.
-            Ok(None) => Answer::Superseded,
-            Ok(Some(Err(answer))) => answer,
-            Ok(Some(Ok(KeyState::Committed { replies, others }))) => {
-                Answer::Repeated { replies, others }
-            }
-            Ok(Some(Ok(KeyState::Begun(latest) | KeyState::Claimed(latest)))) => {
-                if latest == id || self.transactions.bugs().has(Mutant::AttemptNotFenced) {
-                    return None;
-                }
-                Answer::Superseded
-            }
-        };
-        Some(Ok(answer.encoded().into()))
-    }
-
-    /// Returns what is known of a key; `None` if it is new, and the answer if it was used for
-    /// something else.
-    fn key_state(
-        &self,
-        key: &TransactionKey,
-    ) -> Result<Option<Result<KeyState, Answer>>, Rejection> {
-        match self.keys.find_reply(&unquoted(&key.key), key.digest) {
-            None => Ok(None),
-            Some(Err(Rejection::KeyReused)) => Ok(Some(Err(Answer::KeyReused))),
-            Some(Err(rejection)) => Err(rejection),
-            Some(Ok(state)) => Ok(Some(KeyState::decode_all(state).map_err(|_| Answer::KeyReused))),
-        }
-    }
-
-    fn set_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
-        self.keys.forget(&unquoted(&key.key));
-        self.add_key_state(key, state);
-    }
-
-    /// Stores the state of a key that the table does not have.
-    fn add_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
-        let state = self.encode(state);
-        self.keys.remember(&unquoted(&key.key), key.digest, state, self.now);
     }
 
     /// Answers a query of a transaction.
@@ -340,17 +240,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// command that panics while it is read does so on every replica, and refuses the transaction.
     pub(super) fn read_transaction(
         &self,
-        command: TransactionCommand,
-    ) -> Result<Read, super::StopReason> {
+        command: &TransactionCommand,
+    ) -> Result<(), super::StopReason> {
         // Another release may have prepared the branch, and saved it in a snapshot.
         for call in
-            command.calls().iter().chain(self.transactions.restored_calls_committed_by(&command))
+            command.calls().iter().chain(self.transactions.restored_calls_committed_by(command))
         {
             if let Call::Command(command) = call {
                 self.read_users_command(command)?;
             }
         }
-        Ok(Read::Group(Box::new(GroupCommand::Transaction(command))))
+        Ok(())
     }
 }
 

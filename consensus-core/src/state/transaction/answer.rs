@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{
     command::{Decision, put_blobs, take_blobs},
     id::TransactionId,
+    scope::{KeptReplies, KeyTask},
 };
 use crate::{
     base::codec::{
@@ -45,7 +46,8 @@ pub enum Answer {
     Expired,
     /// The group has too many transactions that are not finished.
     Full,
-    /// A transaction with the same idempotency key was committed before.
+    /// A transaction with the same idempotency key was committed before. As the answer to `Resolve`: it
+    /// is committed, and a participant must store these replies under its key.
     Repeated {
         /// The replies of the home group.
         replies: Vec<Bytes>,
@@ -157,6 +159,13 @@ impl Decode for Answer {
 }
 
 impl Answer {
+    /// Turns an answer to `Resolve` into [`Self::Decided`], and the task for the `Finish` that follows.
+    pub(crate) fn split_off_replies(self) -> (Self, Option<KeyTask>) {
+        let Self::Repeated { replies, others } = self else { return (self, None) };
+        let task = KeyTask::Store(KeptReplies::new(replies, others));
+        (Self::Decided(Some(Decision::Commit)), Some(task))
+    }
+
     /// Returns what a region would answer that was deleted, after it had finished all transactions.
     #[doc(hidden)]
     pub fn of_deleted_group(command: &super::TransactionCommand) -> Self {

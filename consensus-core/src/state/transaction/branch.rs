@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::{
-    command::{CALLS_MAX, Call, put_blobs, take_blobs},
+    command::{CALLS_MAX, Call, TransactionKey, put_blobs, take_blobs},
     locks::Parts,
 };
 use crate::{
@@ -58,10 +58,12 @@ pub(crate) struct Branch {
     pub(crate) replies: Vec<Bytes>,
     /// Whether it was read from a snapshot, which another release may have written.
     pub(crate) is_restored: bool,
+    /// The idempotency key that is stored when the branch commits.
+    pub(crate) key: Option<TransactionKey>,
 }
 
 impl Branch {
-    /// Appends everything but the locked parts, which follow from the calls.
+    /// Appends everything but the key, and the locked parts, which follow from the calls.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         put_u64(out, self.home.0);
         put_u64(out, self.expires.0);
@@ -85,7 +87,7 @@ impl Branch {
         let position = Position { group, index, now, version: take_u32(input)?, counter: None };
         // The calls are copied, so that they do not keep the whole snapshot in memory.
         let calls = take_list::<Call>(input, CALLS_MAX)?;
-        let calls: Vec<Call> = calls.into_iter().map(copied).collect();
+        let calls: Vec<Call> = calls.iter().map(copied).collect();
         let replies =
             take_blobs(input)?.iter().map(|reply| Bytes::copy_from_slice(reply)).collect();
         Ok(Self {
@@ -96,15 +98,16 @@ impl Branch {
             calls,
             replies,
             is_restored: true,
+            key: None,
         })
     }
 }
 
 /// Returns a call that shares its memory with nothing else.
-pub(crate) fn copied(call: Call) -> Call {
+pub(crate) fn copied(call: &Call) -> Call {
     match call {
-        Call::Command(bytes) => Call::Command(Bytes::copy_from_slice(&bytes)),
-        Call::Query(bytes) => Call::Query(Bytes::copy_from_slice(&bytes)),
+        Call::Command(bytes) => Call::Command(Bytes::copy_from_slice(bytes)),
+        Call::Query(bytes) => Call::Query(Bytes::copy_from_slice(bytes)),
     }
 }
 

@@ -68,6 +68,7 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
                 continue;
             }
         };
+        cx.is_undone_by_transaction = state.state_type().is_atomic(command);
         let applied = state.apply_encoded(command, &mut cx, true);
         if let Some(field) = kept_fields.and_then(|kept| state.discard_writes(kept)) {
             cx.collected.discarded_field = Some(field);

@@ -179,6 +179,7 @@ pub(crate) mod tests {
             calls: Vec::new(),
             replies: Vec::new(),
             is_restored: false,
+            key: None,
         };
         let mut table = TransactionTable::default();
         table.locks.lock(ID, &branch.parts);

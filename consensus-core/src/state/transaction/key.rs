@@ -1,6 +1,7 @@
 //! Idempotency keys of transactions. They are in the same table as those of commands.
 //!
-//! A key chooses the home of its transaction, so that repeats with other calls meet in one group.
+//! A key without a scope (`scope.rs`) chooses the home of its transaction, so that repeats with other
+//! calls meet in one group.
 //! Before [`SCOPED_KEYS_FROM`](crate::replica::SCOPED_KEYS_FROM), the calls chose it: that group is
 //! the *former home*. Each attempt first *claims* its key at the key's own group, whose answer says
 //! where the decision is stored. So all attempts with a key agree on that, also during an update.
@@ -11,18 +12,14 @@
 
 use bytes::Bytes;
 
-use super::{
-    answer::Answer,
-    command::{TransactionKey, put_blobs, take_blobs},
-    id::TransactionId,
-};
+use super::{answer::Answer, command::TransactionKey, id::TransactionId, scope::KeptReplies};
 use crate::{
-    base::codec::{Decode, DecodeError, Encode, put_bytes, take_bytes, take_u8},
+    base::codec::{Decode, DecodeError, Encode, take_u8},
     state::replica::unquoted,
 };
 
 /// The first byte of a key in a claim.
-const CLAIM: u8 = 0xff;
+pub(crate) const CLAIM: u8 = 0xff;
 
 /// The first version of the framework in which a claim can yield.
 pub(crate) const JOINS_FROM: u32 = 8;
@@ -102,12 +99,7 @@ pub(crate) enum KeyState {
     /// This is the latest attempt, and this group stores its decision. It is not committed.
     Claimed(TransactionId),
     /// An attempt is committed.
-    Committed {
-        /// The replies of the home group.
-        replies: Vec<Bytes>,
-        /// The replies of the other participants.
-        others: Bytes,
-    },
+    Committed(KeptReplies),
 }
 
 impl KeyState {
@@ -115,7 +107,7 @@ impl KeyState {
     /// `None` if the value was dropped, and only that of a commit is long enough for that.
     pub(crate) fn is_committed_claim(key: &[u8], stored: Option<&[u8]>) -> bool {
         let is_committed = |stored: &[u8]| {
-            matches!(Self::decode_all(Bytes::copy_from_slice(stored)), Ok(Self::Committed { .. }))
+            matches!(Self::decode_all(Bytes::copy_from_slice(stored)), Ok(Self::Committed(_)))
         };
         key.first() == Some(&CLAIM) && stored.is_none_or(is_committed)
     }
@@ -132,10 +124,9 @@ impl Encode for KeyState {
                 out.push(3);
                 id.encode(out);
             }
-            Self::Committed { replies, others } => {
+            Self::Committed(replies) => {
                 out.push(2);
-                put_blobs(out, replies);
-                put_bytes(out, others);
+                replies.encode(out);
             }
         }
     }
@@ -145,7 +136,7 @@ impl Decode for KeyState {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         match take_u8(input)? {
             1 => TransactionId::decode(input).map(Self::Begun),
-            2 => Ok(Self::Committed { replies: take_blobs(input)?, others: take_bytes(input)? }),
+            2 => KeptReplies::decode(input).map(Self::Committed),
             3 => TransactionId::decode(input).map(Self::Claimed),
             tag => Err(DecodeError::UnknownTag { what: "state of a transaction's key", tag }),
         }

@@ -25,7 +25,7 @@ use crate::{
     contract::process::{Submission, Ticket},
     state::{
         replica::{AnyState, EnvelopeRef, GroupCommand, Replica, StateType},
-        state_machine::StateMachine,
+        state_machine::{Key, StateMachine},
     },
 };
 
@@ -74,10 +74,16 @@ impl Lock {
             TransactionCommand::Commit { waits, calls, .. } => {
                 (calls, None, if *waits { Wait::UntilFree } else { Wait::Briefly })
             }
+            // The replica refuses a claim while a branch holds its key, and so has locked its scope.
+            TransactionCommand::Begin { key, .. } => {
+                let (scope, _) = key.scope()?;
+                let locked_key = state.is_family.then(|| Key::new(String::from_utf8_lossy(scope)));
+                let parts = Parts::of_key(locked_key);
+                return Some(Self { parts, holder: None, wait: Wait::UntilFree });
+            }
             TransactionCommand::Finish { .. }
             | TransactionCommand::Forget { .. }
             | TransactionCommand::Resolve { .. }
-            | TransactionCommand::Begin { .. }
             | TransactionCommand::Override { .. }
             | TransactionCommand::ForgetOverride { .. } => return None,
         };
@@ -157,14 +163,16 @@ impl LockQueue {
         let lock = match parts {
             Some(parts) => Some(Lock { parts, holder: None, wait: Wait::UntilFree }),
             None => match GroupCommand::in_shared_entry(&submission.command) {
-                Some(GroupCommand::Transaction(TransactionCommand::Finish { id, .. })) => {
-                    self.cancel_prepares(id);
-                    if !replica.node_bugs.has(NodeMutant::FinishUnnoted) {
-                        self.finishing.insert(submission.ticket, id);
+                Some(
+                    GroupCommand::Transaction(command)
+                    | GroupCommand::ScopedTransaction(command, _),
+                ) => {
+                    if let TransactionCommand::Finish { id, .. } = command {
+                        self.cancel_prepares(id);
+                        if !replica.node_bugs.has(NodeMutant::FinishUnnoted) {
+                            self.finishing.insert(submission.ticket, id);
+                        }
                     }
-                    None
-                }
-                Some(GroupCommand::Transaction(command)) => {
                     Lock::of_entry(replica.state_type(), &command)
                 }
                 Some(GroupCommand::Effect(command)) => replica

@@ -32,9 +32,8 @@
 //! * Transactions are strictly serializable: what they use is locked from their first step to the
 //!   decision. What they only read is checked when everything else is locked.
 //! * Transactions wait for each other in a cycle only for a moment. Then one is repeated.
-//! * Of all attempts with the same idempotency key, one is committed at the most. Each attempt is
-//!   announced to the home before it commits or fails, and from then on no earlier one can
-//!   commit.
+//! * Of all attempts with the same idempotency key, one is committed at the most. After an
+//!   attempt has been refused, no earlier one can commit (`key.rs` and `scope.rs`).
 
 mod answer;
 mod branch;
@@ -51,6 +50,7 @@ mod locks;
 mod mutant;
 mod recovery;
 pub(crate) mod reservations;
+pub(crate) mod scope;
 mod table;
 
 pub use answer::Answer;

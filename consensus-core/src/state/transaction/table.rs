@@ -9,11 +9,15 @@ use super::{
     answer::Answer,
     branch::{Branch, Override, Site, copied},
     calls::{Replies, carry_out, copy_for_trial},
-    command::{Call, Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionQuery},
+    command::{
+        Call, Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionKey,
+        TransactionQuery,
+    },
     cutoffs::{Cutoffs, DEMANDS_FROM},
     id::TransactionId,
     locks::{ChangeTable, LockTable, Parts},
     mutant::Mutant,
+    scope::{KeptReplies, SCOPES_FROM},
 };
 use crate::{
     base::{
@@ -21,6 +25,7 @@ use crate::{
         codec::{
             Decode, DecodeError, Encode, put_all, put_list, put_u64, take_all, take_list, take_u64,
         },
+        node_mutant::Mutant as NodeMutant,
         time::WallTime,
     },
     contract::{log::Index, process::GroupId},
@@ -43,6 +48,8 @@ pub(crate) struct Blocked;
 struct Committed {
     at: WallTime,
     participants: Vec<Participant>,
+    /// Set if one of the participants must store them under an idempotency key.
+    replies: Option<KeptReplies>,
 }
 
 /// The transactions of a group.
@@ -218,6 +225,49 @@ impl TransactionTable {
         self.branch_committed_by(command).filter(is_unread).map_or(&[], |branch| &branch.calls)
     }
 
+    /// Returns the idempotency key of the prepared branch that an entry ends.
+    pub(crate) fn key_released_by(&self, command: &TransactionCommand) -> Option<&TransactionKey> {
+        let (TransactionCommand::Commit { id, .. }
+        | TransactionCommand::Finish { id, .. }
+        | TransactionCommand::Override { id, .. }) = command
+        else {
+            return None;
+        };
+        self.branches.get(id)?.key.as_ref()
+    }
+
+    /// Lets a prepared branch hold an idempotency key.
+    pub(crate) fn hold_key(&mut self, id: TransactionId, key: &TransactionKey) {
+        if let Some(branch) = self.branches.get_mut(&id) {
+            // The copy does not keep the whole entry or snapshot in memory.
+            branch.key = Some(TransactionKey { key: Bytes::copy_from_slice(&key.key), ..*key });
+        }
+    }
+
+    /// Returns the transaction whose branch holds an idempotency key. In a family, only the one that
+    /// has locked the key's `state` can do so.
+    pub(crate) fn holder_of_key(
+        &self,
+        key: &TransactionKey,
+        state: Option<&str>,
+    ) -> Option<TransactionId> {
+        let holds_key = |id: &TransactionId| {
+            let held = self.branches.get(id).and_then(|branch| branch.key.as_ref());
+            held.is_some_and(|held| held.key == key.key)
+        };
+        match state {
+            Some(state) => self.locks.keys.get(state).copied().filter(holds_key),
+            None => self.branches.keys().copied().find(holds_key),
+        }
+    }
+
+    /// Keeps the replies of a committed transaction as long as its decision.
+    pub(crate) fn keep_replies(&mut self, id: TransactionId, replies: KeptReplies) {
+        if let Some(committed) = self.committed.get_mut(&id) {
+            committed.replies = Some(replies);
+        }
+    }
+
     fn branch_committed_by(&self, command: &TransactionCommand) -> Option<&Branch> {
         let (TransactionCommand::Commit { id, .. }
         | TransactionCommand::Finish { id, decision: Decision::Commit }
@@ -241,26 +291,26 @@ impl TransactionTable {
         &mut self,
         state: &mut S,
         site: Site<'_>,
-        command: TransactionCommand,
+        command: &TransactionCommand,
     ) -> Result<Answer, Blocked> {
-        match command {
-            TransactionCommand::Prepare { id, home, expires, waits, calls } => {
+        match *command {
+            TransactionCommand::Prepare { id, home, expires, waits, ref calls } => {
                 self.prepare(state, site, (id, home, expires), waits, calls)
             }
-            TransactionCommand::Commit { id, expires, waits, calls, participants, .. } => {
-                self.commit(state, site, (id, expires, participants), waits, &calls)
-            }
+            TransactionCommand::Commit {
+                id, expires, waits, ref calls, ref participants, ..
+            } => self.commit(state, site, (id, expires, participants), waits, calls),
             TransactionCommand::Finish { id, decision } => {
                 Ok(self.finish(state, site, id, decision))
             }
-            TransactionCommand::Forget { ids } => {
+            TransactionCommand::Forget { ref ids } => {
                 for id in ids.iter() {
                     self.committed.remove(id);
                 }
                 Ok(Answer::Done)
             }
             TransactionCommand::Resolve { id, expires } => {
-                Ok(Answer::Decided(self.decision(site.position.now, id, expires)))
+                Ok(self.decision(site.position.now, id, expires))
             }
             TransactionCommand::Override { id, decision } => {
                 Ok(self.override_branch(state, site, id, decision))
@@ -281,7 +331,7 @@ impl TransactionTable {
         site: Site<'_>,
         (id, home, expires): (TransactionId, GroupId, WallTime),
         waits: bool,
-        calls: Vec<Call>,
+        calls: &[Call],
     ) -> Result<Answer, Blocked> {
         if let Some(branch) = self.branches.get(&id) {
             return Ok(Answer::Accepted { replies: branch.replies.clone() });
@@ -292,21 +342,21 @@ impl TransactionTable {
         if self.branches.len() >= UNFINISHED_MAX {
             return Ok(Answer::Full);
         }
-        let parts = Parts::of_calls(state.state_type(), &calls);
+        let parts = Parts::of_calls(state.state_type(), calls);
         if let Some(answer) = self.check_locks(&parts, waits)? {
             return Ok(answer);
         }
         let tried = if self.bugs.has(Mutant::EffectAtPrepare) {
-            carry_out(state, site, &calls)
+            carry_out(state, site, calls)
         } else {
-            carry_out(&mut *copy_for_trial(state, &parts, &calls), site.for_trial(), &calls)
+            carry_out(&mut *copy_for_trial(state, &parts, calls), site.for_trial(), calls)
         };
         let replies = match tried {
             Ok(tried) => self.keep_numbers(tried),
             Err(refusal) => return Ok(refusal),
         };
         self.locks.lock(id, &parts);
-        let calls = calls.into_iter().map(copied).collect();
+        let calls = calls.iter().map(copied).collect();
         let position = site.position;
         let branch = Branch {
             home,
@@ -316,6 +366,7 @@ impl TransactionTable {
             calls,
             replies: replies.clone(),
             is_restored: false,
+            key: None,
         };
         self.branches.insert(id, branch);
         Ok(Answer::Accepted { replies })
@@ -344,7 +395,7 @@ impl TransactionTable {
         &mut self,
         state: &mut S,
         site: Site<'_>,
-        (id, expires, participants): (TransactionId, WallTime, Vec<Participant>),
+        (id, expires, participants): (TransactionId, WallTime, &[Participant]),
         waits: bool,
         calls: &[Call],
     ) -> Result<Answer, Blocked> {
@@ -386,7 +437,8 @@ impl TransactionTable {
             replies
         };
         if !participants.is_empty() {
-            self.committed.insert(id, Committed { at: position.now, participants });
+            let participants = participants.to_vec();
+            self.committed.insert(id, Committed { at: position.now, participants, replies: None });
         }
         Ok(Answer::Accepted { replies })
     }
@@ -447,21 +499,24 @@ impl TransactionTable {
     ///
     /// A transaction without a record counts as aborted, once it can no longer be committed. The
     /// time in the log never goes back, so a later entry does not commit it.
-    fn decision(&self, now: WallTime, id: TransactionId, expires: WallTime) -> Option<Decision> {
-        if self.committed.contains_key(&id) {
-            return Some(Decision::Commit);
+    fn decision(&self, now: WallTime, id: TransactionId, expires: WallTime) -> Answer {
+        if let Some(Committed { replies, .. }) = self.committed.get(&id) {
+            let without_replies = Answer::Decided(Some(Decision::Commit));
+            return replies.clone().map_or(without_replies, KeptReplies::into_answer);
         }
         let has_expired = now > expires || self.bugs.has(Mutant::AbortPresumedEarly);
-        (has_expired || self.cutoffs.has_passed(now, id)).then_some(Decision::Abort)
+        Answer::Decided(
+            (has_expired || self.cutoffs.has_passed(now, id)).then_some(Decision::Abort),
+        )
     }
 
     /// Answers a group that holds locks for a transaction, and makes sure of a decision soon.
     pub(crate) fn demand(&mut self, now: WallTime, id: TransactionId, expires: WallTime) -> Answer {
         let decision = self.decision(now, id, expires);
-        if decision.is_none() {
+        if decision == Answer::Decided(None) {
             self.cutoffs.add(now, id, expires);
         }
-        Answer::Decided(decision)
+        decision
     }
 
     /// Answers the queries of a transaction that only reads this group.
@@ -531,18 +586,26 @@ impl TransactionTable {
     }
 
     /// Appends everything that a snapshot must contain.
-    pub(crate) fn put(&self, framework: u32, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, framework: u32, node_bugs: Bugs<NodeMutant>, out: &mut Vec<u8>) {
         let saved = |mutant| if self.bugs.has(mutant) { 0 } else { usize::MAX };
         let branches = self.branches.iter().take(saved(Mutant::BranchNotSaved));
         put_all(out, branches, |out, (id, branch)| {
             id.encode(out);
             branch.put(out);
+            if framework >= SCOPES_FROM {
+                let is_saved = !node_bugs.has(NodeMutant::HeldKeyNotSaved);
+                put_list(out, if is_saved { branch.key.as_slice() } else { &[] });
+            }
         });
         let committed = self.committed.iter().take(saved(Mutant::DecisionNotSaved));
-        put_all(out, committed, |out, (id, Committed { at, participants })| {
+        put_all(out, committed, |out, (id, Committed { at, participants, replies })| {
             id.encode(out);
             put_u64(out, at.0);
             put_list(out, participants);
+            if framework >= SCOPES_FROM {
+                let is_saved = !node_bugs.has(NodeMutant::KeptRepliesNotSaved);
+                put_list(out, if is_saved { replies.as_slice() } else { &[] });
+            }
         });
         put_all(out, self.overrides.iter(), |out, (id, overridden)| {
             id.encode(out);
@@ -572,13 +635,19 @@ impl TransactionTable {
             let branch = Branch::take(input, group, |calls| Parts::of_calls(state, calls))?;
             self.locks.lock(id, &branch.parts);
             self.branches.insert(id, branch);
+            if framework >= SCOPES_FROM
+                && let Some(key) = take_list(input, 1)?.pop()
+            {
+                self.hold_key(id, &key);
+            }
             Ok(())
         })?;
         take_all(input, |input| {
             let id = TransactionId::decode(input)?;
             let at = WallTime(take_u64(input)?);
             let participants = take_list(input, REGIONS_MAX)?;
-            self.committed.insert(id, Committed { at, participants });
+            let replies = if framework >= SCOPES_FROM { take_list(input, 1)?.pop() } else { None };
+            self.committed.insert(id, Committed { at, participants, replies });
             Ok(())
         })?;
         take_all(input, |input| {

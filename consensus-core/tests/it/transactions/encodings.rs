@@ -6,6 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, WallTime,
     codec::{Decode, Encode},
+    internal::{KeptReplies, KeyTask},
     replica::{GroupCommand, Rejection},
     sim::Random,
     transaction::{
@@ -129,6 +130,22 @@ fn check<T: Encode + Decode + Debug + PartialEq>(draw: fn(&mut Random) -> T) {
 fn entries_read_back() {
     check(command);
     check(|random| GroupCommand::Transaction(command(random)));
+}
+
+// Goal: the tasks for keys with a scope read back, also behind an entry.
+#[test]
+fn key_tasks_read_back() {
+    let task = |random: &mut Random| match random.below(3) {
+        0 => KeyTask::Check(key(random)),
+        1 => KeyTask::KeepReplies,
+        _ => KeyTask::Store(KeptReplies::new(list(random, bytes), bytes(random))),
+    };
+    check(task);
+    let random = &mut Random::new(0, 0);
+    for _ in 0..200 {
+        let entry = GroupCommand::ScopedTransaction(command(random), task(random));
+        assert_eq!(GroupCommand::decode_all(entry.encoded().into()), Ok(entry));
+    }
 }
 
 // Goal: queries of transactions and all answers read back.

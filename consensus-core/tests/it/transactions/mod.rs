@@ -11,6 +11,7 @@ mod keys;
 mod lock_queue;
 mod random;
 mod scenarios;
+mod scopes;
 
 #[cfg(feature = "mutants")]
 pub(crate) use self::{

@@ -53,7 +53,10 @@ impl NodeCalls {
         let Ask::Query { query, .. } = &call.ask else { return Some(call) };
         let Some(request) = NodeRequest::read(query) else { return Some(call) };
         let deadline = Instant::now() + call.deadline.unwrap_or(DEFAULT_DEADLINE);
-        let is_transaction = matches!(request, NodeRequest::Transaction { .. });
+        let is_transaction = matches!(
+            request,
+            NodeRequest::Transaction { .. } | NodeRequest::ScopedTransaction { .. }
+        );
         self.started += 1;
         self.calls.insert(
             FIRST + self.started,

@@ -29,6 +29,7 @@ use crate::{
         faults::Cluster, machines::client_machine, network::address, platform::spawn,
         random::Random,
     },
+    transactions::Transaction,
 };
 
 /// How many callers run on nodes.
@@ -494,6 +495,41 @@ async fn book(service: &Service, handles: &Handles, random: &mut Random) -> Resu
     result.map(|()| counted)
 }
 
+/// How a transaction gives its idempotency key.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum KeyForm {
+    Unscoped,
+    Transitional,
+    Scoped,
+}
+
+impl KeyForm {
+    /// Returns the forms of two calls that must find each other's key.
+    fn pair(service: &Service, id: u64) -> [Self; 2] {
+        match id % 5 {
+            _ if service.plan.begins_outdated => [Self::Unscoped; 2],
+            0 => [Self::Unscoped; 2],
+            1 => [Self::Unscoped, Self::Transitional],
+            2 => [Self::Transitional, Self::Scoped],
+            _ => [Self::Scoped; 2],
+        }
+    }
+
+    pub(super) fn add_key<T>(
+        self,
+        transaction: Transaction<T>,
+        id: u64,
+        scope: &AccountClient,
+    ) -> Transaction<T> {
+        let transaction = transaction.key(id.to_string());
+        match self {
+            Self::Unscoped => transaction,
+            Self::Transitional => transaction.transitional_scope(scope),
+            Self::Scoped => transaction.scope(scope),
+        }
+    }
+}
+
 /// Moves money between two random accounts of these families.
 pub(super) async fn transfer(
     service: &Service,
@@ -508,12 +544,14 @@ pub(super) async fn transfer(
     let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
     let cents = random.between(1, 100) as i64;
     let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
-    let commit = async |families: &[Family<Account>]| {
+    let [form, other_form] = KeyForm::pair(service, id);
+    let commit = async |families: &[Family<Account>], form: KeyForm| {
+        let payer = account(service, families, from);
         let transaction = families[0]
             .transaction()
-            .call(account(service, families, from).change(id, -cents))
+            .call(payer.change(id, -cents))
             .call(account(service, families, to).change(id, cents));
-        let transaction = if has_key { transaction.key(id.to_string()) } else { transaction };
+        let transaction = if has_key { form.add_key(transaction, id, &payer) } else { transaction };
         let result = transaction.commit().await;
         let is_refused = result.as_ref().is_err_and(|error| error.code() == Code::Refused);
         assert!(!is_refused, "transaction {id} is refused because of its own commit");
@@ -523,9 +561,9 @@ pub(super) async fn transfer(
         service.any_host(random).filter(|host| host.handles.families.len() >= families.len());
     let result = match other_host {
         Some(other) if has_key && random.chance(500) => {
-            race(commit(families), commit(&other.handles.families)).await
+            race(commit(families, form), commit(&other.handles.families, other_form)).await
         }
-        Some(_) | None => commit(families).await,
+        Some(_) | None => commit(families, form).await,
     };
     tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
     let (paid, received) =
@@ -536,7 +574,7 @@ pub(super) async fn transfer(
         find_transaction(service, &families[from.family], from, id, paid.position).await?;
     }
     if has_key && random.chance(500) {
-        let (paid_again, received_again) = commit(families).await?;
+        let (paid_again, received_again) = commit(families, form).await?;
         assert_eq!(
             [paid_again.position, received_again.position],
             [paid.position, received.position]

@@ -35,6 +35,7 @@ pub(super) struct Desk(Arc<Mutex<Book>>);
 struct Book {
     prepared: BTreeMap<TransactionId, (BranchInfo, u64)>,
     booked: BTreeSet<u64>,
+    requests: usize,
 }
 
 impl Desks {
@@ -61,6 +62,11 @@ impl Desks {
 }
 
 impl Desk {
+    /// Returns how often it was asked to prepare a branch.
+    pub(super) fn requests(&self) -> usize {
+        lock(&self.0).requests
+    }
+
     pub(super) fn has_booked(&self, operation: u64) -> bool {
         lock(&self.0).booked.contains(&operation)
     }
@@ -70,6 +76,7 @@ impl Participant for Desk {
     fn prepare(&self, info: BranchInfo, request: Bytes) -> ParticipantFuture<'_, Result<Vote>> {
         Box::pin(async move {
             sleep(LATENCY).await;
+            lock(&self.0).requests += 1;
             let operation: u64 = decode_request(&request)?;
             if info.id.0.is_multiple_of(16) {
                 return Ok(Vote::No("the desk is closed".to_owned()));

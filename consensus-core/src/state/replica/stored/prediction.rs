@@ -23,7 +23,9 @@ pub fn rows_of_call(call: &Bytes) -> Vec<Vec<u8>> {
     if let Some(batch) = Batch::in_command(call) {
         return batch.filter_map(row_of_state).collect();
     }
-    if let Ok(GroupCommand::Transaction(step)) = GroupCommand::decode_all(call.clone()) {
+    if let Ok(GroupCommand::Transaction(step) | GroupCommand::ScopedTransaction(step, _)) =
+        GroupCommand::decode_all(call.clone())
+    {
         let operations = step.calls().iter().map(|call| match call {
             Call::Command(operation) | Call::Query(operation) => &**operation,
         });

@@ -10,6 +10,7 @@ mod directories;
 mod forced_decisions;
 mod handover;
 mod key_lifetime;
+mod key_scopes;
 mod keys;
 mod lean;
 mod leases;
