@@ -15,8 +15,6 @@ crate::base::bug_switch::mutants! {
             | LearnerAhead
             | LeaseIgnoresDrift
             | LeaseRequestMixed
-            | ReadIndexCommitsUnmatched
-            | ReadPairOfNewVoters
             | SnapshotAheadOfTerm
             | StaleReplyCounts;
 
@@ -338,19 +336,6 @@ crate::base::bug_switch::mutants! {
     /// A lease may confirm a follower's whole request if one of its reads allows that.
     LeaseRequestMixed = "lease-request-mixed", "lease_follower_mixed.txt",
         "a lease confirms a request only if all of its reads allow that";
-
-    // Reads of followers without a round of heartbeats.
-
-    /// During a change of members, a leader and a follower confirm a read although they are a
-    /// majority only of the new voters.
-    ReadPairOfNewVoters = "read-pair-of-new-voters", "read_follower_joint.txt",
-        "a leader and a follower confirm a read only as a majority of the old and the new voters";
-    /// The answer to a request for a read index also confirms later requests.
-    ReadReplyCoversLater = "read-reply-covers-later", "read_follower_batch.txt",
-        "a read index counts only for reads that arrived before it was requested";
-    /// A follower commits up to a read index although its log may differ from the leader's.
-    ReadIndexCommitsUnmatched = "read-index-commits-unmatched", "read_follower_other_log.txt",
-        "a follower commits up to a read index only if its entry there is of the leader's term";
 }
 
 impl State {

@@ -36,8 +36,6 @@ pub struct Progress {
     slowness: Slowness,
     /// The latest read round that the follower answered.
     round: u64,
-    /// The latest read index that the follower was given without such a round.
-    read_index: Index,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -87,13 +85,7 @@ impl Progress {
             lag_limit: LagLimit::default(),
             slowness: Slowness::default(),
             round: 0,
-            read_index: Index::ZERO,
         }
-    }
-
-    /// Notes a read index that the follower is given. Returns whether it is a new one.
-    pub(super) fn on_read_at(&mut self, index: Index) -> bool {
-        std::mem::replace(&mut self.read_index, index) < index
     }
 
     /// Assumes without an answer that the logs agree up to `last`, for a known bug.

@@ -10,9 +10,6 @@ use crate::{
     protocols::leadership::{Confirmed, ReadBug, ReadSettings, ReadState},
 };
 
-/// With so many requests for a read index in flight, a read seldom waits for an earlier one.
-const READ_REQUESTS_MAX: usize = 16;
-
 impl ReadState for State {
     type Process = Raft;
 
@@ -45,11 +42,6 @@ impl ReadState for State {
         self.read_id
     }
 
-    fn read_requests_max(&self) -> usize {
-        // That bug shows only if reads wait for a request.
-        if self.has_bug(Mutant::ReadJoinsRepeatedRequest) { 1 } else { READ_REQUESTS_MAX }
-    }
-
     fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Raft>) {
         let Some(leader) = self.leader else { return };
         // The request contains the term, so only the term must be durable.
@@ -75,7 +67,6 @@ impl ReadState for State {
             ReadBug::TokenIgnored => Mutant::TokenIgnored,
             ReadBug::TimedAtReply => Mutant::StaleTimedAtReply,
             ReadBug::JoinsRepeatedRequest => Mutant::ReadJoinsRepeatedRequest,
-            ReadBug::LaterRequestConfirmed => Mutant::ReadReplyCoversLater,
             ReadBug::LeaseMixed => Mutant::LeaseRequestMixed,
         })
     }
