@@ -187,4 +187,15 @@ crate::base::bug_switch::mutants! {
     /// A region takes the claim of a key whose state it has handed over.
     MovedScopeClaimed = "node-moved-scope-claimed", "only_the_owner_of_a_scope_takes_claims",
         "a key is claimed at the region that has its state";
+    /// During a change of members, a leader and a follower confirm a read although they are a
+    /// majority only of the new voters.
+    ReadPairOfNewVoters = "node-read-pair-of-new-voters", "scripts_find_bugs_of_quick_reads",
+        "a leader and a follower confirm a read only as a majority of the old and the new voters";
+    /// The answer to a request for a read index also confirms later requests.
+    ReadReplyCoversLater = "node-read-reply-covers-later", "scripts_find_bugs_of_quick_reads",
+        "a read index counts only for reads that arrived before it was requested";
+    /// A follower commits up to a read index although its log may differ from the leader's.
+    ReadIndexCommitsUnmatched = "node-read-index-commits-unmatched",
+        "scripts_find_bugs_of_quick_reads",
+        "a follower commits up to a read index only if its entry there is of the leader's term";
 }

@@ -8,9 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Effect, Effects, GroupId, Index, Input, Members, NodeId, Process, Submission, Ticket, Time,
-    Token,
-    raft::{Config, Message, Raft, Record, Role},
+    Effect, Effects, GroupId, Index, Input, Members, Membership, NodeId, Process, Submission,
+    Ticket, Time, Token,
+    raft::{Builder, Config, Control, Message, Raft, Record, Role},
 };
 
 use crate::{NODES, TERMS_MAX};
@@ -24,6 +24,8 @@ pub(crate) enum Event {
     Receive { from: usize, message: Message },
     /// A client submits the command with this number.
     Submit(u8),
+    /// A client reads, or an operator changes the members.
+    Control(Control),
     /// The oldest waiting record becomes durable, and the replica is informed.
     Persist,
     /// The node crashes, and restarts from its durable records.
@@ -46,6 +48,7 @@ pub(crate) enum Fault {
 pub(crate) struct Told {
     pub(crate) sent: Vec<(usize, Message)>,
     pub(crate) acknowledged: Vec<u8>,
+    pub(crate) read_at: Option<Index>,
     pub(crate) fault: Option<Fault>,
 }
 
@@ -66,17 +69,23 @@ pub(crate) struct Host {
 /// A time longer than any timer, so that one tick fires all of them.
 const FOREVER: Duration = Duration::from_secs(10);
 
+pub(crate) fn settings(position: usize, members: Membership) -> Builder {
+    Config::builder(id(position), GroupId::named("test"), members)
+        .append_window(1)
+        .rests(false)
+        .pre_vote(false)
+        .check_quorum(false)
+}
+
 impl Host {
     /// Starts the node at `position` with an empty disk.
     pub(crate) fn new(position: usize) -> Self {
         let members = Members::new((0..NODES).map(id)).expect("there are nodes");
-        let config = Config::builder(id(position), GroupId::named("test"), members)
-            .append_window(1)
-            .rests(false)
-            .pre_vote(false)
-            .check_quorum(false)
-            .build()
-            .expect("the bounds are valid");
+        Self::with(settings(position, members.into()))
+    }
+
+    pub(crate) fn with(settings: Builder) -> Self {
+        let config = settings.build().expect("the bounds are valid");
         let raft = Raft::recover(config.clone(), Time::ZERO, []).expect("nothing is wrong");
         Self {
             config,
@@ -105,6 +114,7 @@ impl Host {
                 let submission = Submission { ticket: Ticket(number.into()), command };
                 self.step(Input::Submit(vec![submission]), &mut told);
             }
+            Event::Control(control) => self.step(Input::Control(control), &mut told),
             Event::Persist => self.persist(&mut told),
             Event::Crash => {
                 self.waiting.clear();
@@ -184,12 +194,12 @@ impl Host {
                     told.fault = Some(Fault::CompactedTooMuch);
                 }
             }
-            // These have no effect here: no client waits for a refused command, there are no reads,
-            // and no log becomes long enough for a snapshot.
+            Effect::ReadReady { at, .. } => told.read_at = Some(at),
+            // These have no effect here: no client waits for a refused command, and no log becomes
+            // long enough for a snapshot.
             Effect::Snapshot(_)
             | Effect::Answer { .. }
             | Effect::Done { .. }
-            | Effect::ReadReady { .. }
             | Effect::Route { .. } => {}
         }
     }

@@ -14,7 +14,7 @@
 //!   the same as a crash after both, except that the replica has sent fewer messages.
 //! * A crash and its restart are one event: messages that arrive while a node is down count as
 //!   lost.
-//! * At most one Append is in flight to each follower, and there are no reads.
+//! * At most one Append is in flight to each follower. Reads have their own search (`reads.rs`).
 //!
 //! These differences are ignored, because they do not matter:
 //! * The time of an event. Timers only determine that they may fire, so the time and the random
@@ -37,6 +37,7 @@
 mod host;
 mod model;
 mod properties;
+mod reads;
 mod symmetry;
 mod world;
 

@@ -133,7 +133,7 @@ impl World {
         let known = node.steps.read().expect("no thread panics").get(&step).copied();
         known.unwrap_or_else(|| {
             let mut host = node.host.clone();
-            let Told { sent, acknowledged, fault } = host.act(event());
+            let Told { sent, acknowledged, fault, read_at: _ } = host.act(event());
             let from = node.position;
             let sent = sent.into_iter().map(|(to, message)| self.letter(from, to, message));
             let sent = sent.collect();

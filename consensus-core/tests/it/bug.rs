@@ -48,8 +48,10 @@ pub(crate) use active_bug::with;
 /// Puts the bug into a configuration, if it is a bug of Raft.
 pub(crate) fn configured(builder: Builder) -> Builder {
     #[cfg(feature = "mutants")]
-    if let Some(consensus_core::mutants::Bug::Raft(mutant)) = active_bug::bug() {
-        return builder.mutant(mutant);
+    match active_bug::bug() {
+        Some(consensus_core::mutants::Bug::Raft(mutant)) => return builder.mutant(mutant),
+        Some(consensus_core::mutants::Bug::Node(mutant)) => return builder.node_mutant(mutant),
+        _ => {}
     }
     builder
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, io, path::PathBuf};
 
 use consensus_core::{
     client, fast_paxos,
-    mutants::{Bug, UnknownBug},
+    mutants::{Bug, NodeMutant, UnknownBug},
     paxos, raft, replica,
 };
 
@@ -35,6 +35,18 @@ fn scripts_find_raft_bugs() {
     }
 }
 
+// Goal: so is each rule by which a follower reads in one round trip.
+#[test]
+fn scripts_find_bugs_of_quick_reads() {
+    for (mutant, script) in [
+        (NodeMutant::ReadPairOfNewVoters, "read_follower_joint.txt"),
+        (NodeMutant::ReadReplyCoversLater, "read_follower_batch.txt"),
+        (NodeMutant::ReadIndexCommitsUnmatched, "read_follower_other_log.txt"),
+    ] {
+        find_in(script, Bug::Node(mutant), "raft", traced);
+    }
+}
+
 // Goal: each of Paxos's rules is tested by a golden script, which fails if the rule is broken.
 // Method: as for Raft's rules.
 #[test]
@@ -60,8 +72,11 @@ fn scripts_find_multi_paxos_bugs() {
 
 /// Checks that the script of a bug fails with the bug, and passes without it.
 fn find(bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
+    find_in(bug.pinned_by(), bug, protocol, traced);
+}
+
+fn find_in(name: &str, bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
     let folder = env!("CARGO_MANIFEST_DIR");
-    let name = bug.pinned_by();
     let path = PathBuf::from(folder).join("tests/scripts").join(protocol).join(name);
     let script = fs::read_to_string(&path).expect("the script is there");
     let leaves = |bug| bug::with(bug, || traced(&script).is_ok_and(|trace| trace == script));

@@ -1,11 +1,15 @@
 //! The reads of a follower. The follower asks the leader which index they must see (dissertation
 //! 6.4).
 //!
-//! Only one request is in flight at a time. It covers all reads that waited when it was sent; later
-//! reads wait for the next request. An unanswered request is sent again under the same id, and
-//! given up after an election timeout.
+//! A request covers all reads that have arrived when it is first sent. Several requests may be in
+//! flight, and a leader may answer only the latest one. So an answer also counts for all earlier
+//! requests. The latest request is sent again under the same id while it has no answer, and each
+//! one is given up after an election timeout.
 
-use std::hash::{Hash, Hasher};
+use std::{
+    collections::VecDeque,
+    hash::{Hash, Hasher},
+};
 
 use super::freshness::{ReadBug, ReadState};
 use crate::{
@@ -22,7 +26,8 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FollowerReads {
     waiting: Vec<Read>,
-    request: Option<Request>,
+    /// Oldest first.
+    requests: VecDeque<Request>,
 }
 
 /// A request for a read index that is not answered yet.
@@ -30,7 +35,7 @@ pub(crate) struct FollowerReads {
 struct Request {
     id: u64,
     reads: Vec<Read>,
-    /// Whether a lease may confirm all of its reads.
+    /// Whether a lease may confirm all of its reads, and those of the earlier requests.
     lease: bool,
     asked_at: Time,
     /// When to send the request again, since it or its answer may have been lost.
@@ -64,7 +69,7 @@ impl FollowerReads {
         self.send_request(state, now, out);
     }
 
-    /// Sends the request again after a while, and gives it up if the leader does not answer.
+    /// Sends the latest request again after a while, and gives up unanswered ones in the end.
     pub(crate) fn on_tick<S: ReadState>(
         &mut self,
         state: &mut S,
@@ -73,10 +78,11 @@ impl FollowerReads {
     ) {
         let settings = state.read_settings();
         let is_over = |request: &mut Request| now >= request.asked_at + settings.give_up_after;
-        if let Some(request) = self.request.take_if(is_over) {
+        while let Some(request) = self.requests.pop_front_if(is_over) {
             state.read_without_leader(now, request.reads, out);
-            self.send_request(state, now, out);
-        } else if let Some(request) = self.request.as_mut()
+        }
+        self.send_request(state, now, out);
+        if let Some(request) = self.requests.back_mut()
             && now >= request.repeat_at
         {
             request.repeat_at = now + settings.repeat_after;
@@ -98,46 +104,52 @@ impl FollowerReads {
         out: &mut Effects<S::Process>,
     ) {
         // The answer may be a duplicate, or belong to a request that was given up.
-        let Some(request) = self.request.take_if(|request| request.id == id) else { return };
+        let Some(place) = self.requests.iter().position(|request| request.id == id) else { return };
+        let covers_later = state.has_read_bug(ReadBug::LaterRequestConfirmed);
+        let covered = if covers_later { self.requests.len() } else { place + 1 };
 
+        let is_from_lease = self.requests.get(place).is_some_and(|answered| answered.lease);
         let at = state.read_at(index);
-        for read in request.reads {
-            out.push(Effect::ReadReady { ticket: read.ticket, at });
-        }
-        // An index that a lease confirmed proves nothing for reads that must not depend on a lease.
-        if !request.lease {
-            let late = state.has_read_bug(ReadBug::TimedAtReply);
-            state.confirm(if late { now } else { request.asked_at }, index);
+        for request in self.requests.drain(..covered) {
+            for read in request.reads {
+                out.push(Effect::ReadReady { ticket: read.ticket, at });
+            }
+            // An index that a lease confirmed proves nothing for reads that must not depend on one.
+            if !is_from_lease {
+                let late = state.has_read_bug(ReadBug::TimedAtReply);
+                state.confirm(if late { now } else { request.asked_at }, index);
+            }
         }
         self.send_request(state, now, out);
     }
 
-    /// Sends a request for the waiting reads, unless one is in flight.
+    /// Sends a request for the waiting reads, unless too many are in flight.
     fn send_request<S: ReadState>(
         &mut self,
         state: &mut S,
         now: Time,
         out: &mut Effects<S::Process>,
     ) {
-        if self.waiting.is_empty() || self.request.is_some() {
+        if self.waiting.is_empty() || self.requests.len() >= state.read_requests_max() {
             return;
         }
         let id = state.next_read_id();
         let reads = std::mem::take(&mut self.waiting);
-        let mut levels = reads.iter().map(|read| read.level);
+        let earlier = self.requests.iter().flat_map(|request| &request.reads);
+        let mut levels = reads.iter().chain(earlier).map(|read| read.level);
         let lease = match state.has_read_bug(ReadBug::LeaseMixed) {
             true => levels.any(|level| level == ReadLevel::Lease),
             false => levels.all(|level| level == ReadLevel::Lease),
         };
         let repeat_at = now + state.read_settings().repeat_after;
-        self.request = Some(Request { id, reads, lease, asked_at: now, repeat_at });
+        self.requests.push_back(Request { id, reads, lease, asked_at: now, repeat_at });
         state.send_read_index(id, lease, out);
     }
 
     /// Takes all reads, since the node no longer follows.
     pub(crate) fn drain(&mut self) -> Vec<Ticket> {
-        let asked = self.request.take().map(|request| request.reads).unwrap_or_default();
-        let reads = asked.into_iter().chain(self.waiting.drain(..));
+        let asked = self.requests.drain(..).flat_map(|request| request.reads);
+        let reads = asked.chain(self.waiting.drain(..));
         reads.map(|read| read.ticket).collect()
     }
 
@@ -147,13 +159,16 @@ impl FollowerReads {
     }
 
     fn len(&self) -> usize {
-        self.waiting.len() + self.request.as_ref().map_or(0, |request| request.reads.len())
+        self.waiting.len() + self.requests.iter().map(|request| request.reads.len()).sum::<usize>()
     }
 
     /// Hashes into `out` what distinguishes this state for a model checker. Times are left out.
     pub(crate) fn fingerprint(&self, out: &mut impl Hasher) {
-        let Self { waiting, request } = self;
+        let Self { waiting, requests } = self;
         waiting.hash(out);
-        request.as_ref().map(|request| (request.id, &request.reads)).hash(out);
+        requests.len().hash(out);
+        for request in requests {
+            (request.id, &request.reads).hash(out);
+        }
     }
 }

@@ -48,6 +48,8 @@ pub(crate) enum ReadBug {
     ConfirmedNotApplied,
     /// A read after a token is answered from the current state.
     TokenIgnored,
+    /// The answer to a request also counts for later ones.
+    LaterRequestConfirmed,
     /// A confirmed index counts as fresh from the arrival of the answer.
     TimedAtReply,
     /// A request that is sent again also covers later reads.
@@ -76,6 +78,11 @@ pub(crate) trait ReadState {
     /// Returns an id that no earlier request of this node for a read index has had, restarts
     /// included (RAFT-P17).
     fn next_read_id(&mut self) -> u64;
+
+    /// Returns how many such requests may be in flight.
+    fn read_requests_max(&self) -> usize {
+        1
+    }
 
     /// Sends the leader a request for a read index.
     fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Self::Process>);

@@ -100,17 +100,21 @@ impl State {
         }
     }
 
+    pub(super) fn is_disk_slow(&self, now: Time) -> bool {
+        now < self.fitness.slow_until
+    }
+
     /// Notes the read round of a heartbeat. Returns whether reads wait for the answer, and a slow
     /// disk would hold it back.
     pub(super) fn note_round(&mut self, now: Time, round: u64) -> bool {
         let is_new = round > std::mem::replace(&mut self.fitness.last_round, round);
-        is_new && now < self.fitness.slow_until
+        is_new && self.is_disk_slow(now)
     }
 
     /// Returns how much longer a leader waits for answers to its heartbeats. Those wait for the
     /// disks of the followers, which are probably slow if this disk is and their nodes are up.
     pub(super) fn grace_for_slow_disks(&self, now: Time) -> Duration {
-        let are_disks_slow = now < self.fitness.slow_until
+        let are_disks_slow = self.is_disk_slow(now)
             && self.membership().reached_by_majority(|node| self.is_present(node));
         let timeouts = if are_disks_slow { HUNG_TIMEOUTS - 1 } else { 0 };
         self.config.election_timeout() * timeouts

@@ -6,6 +6,7 @@ use std::hash::Hasher;
 use super::{
     Raft,
     candidate::Candidate,
+    log::TermAt,
     message::{AppendResult, Entry, Message, Term},
     mutant::Mutant,
     pre_candidate::PreCandidate,
@@ -13,7 +14,7 @@ use super::{
     transfer::CampaignTrigger,
 };
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -94,7 +95,7 @@ impl Follower {
                 self.on_heartbeat(state, now, from, commit, round, out);
             }
             Message::ReadIndexReply { id, index, .. } => {
-                self.reads.on_reply(state, now, id, index, out);
+                self.on_read_index_reply(state, now, id, index, out);
             }
             Message::Rest { commit, .. } => {
                 self.on_leader(state, now, from, out);
@@ -216,6 +217,23 @@ impl Follower {
         let is_urgent = state.note_round(now, round);
         state.reply_heartbeat(leader, round, is_urgent, out);
         state.ask_for_snapshot_if_lost(leader, out);
+    }
+
+    fn on_read_index_reply(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        id: u64,
+        index: Index,
+        out: &mut Effects<Raft>,
+    ) {
+        // The leader has committed this index. If the entry here is of its term, the two logs are
+        // equal up to that entry (5.3).
+        let is_matching = state.log.term_at(index) == TermAt::Known(state.term());
+        if is_matching || state.config.node_bugs.has(NodeMutant::ReadIndexCommitsUnmatched) {
+            state.commit_to(index.min(state.log.last_index()), |_| None, out);
+        }
+        self.reads.on_reply(state, now, id, index, out);
     }
 
     /// Campaigns at once, since the leader transfers leadership to this replica (dissertation

@@ -83,17 +83,17 @@ impl LagLimit {
         self.timed.map_or(0, |timed| timed.intervals)
     }
 
-    /// Sets a limit if the follower lags, and drops one that is not needed. `is_awaited` says that
+    /// Sets a limit if the follower lags, and drops one that is not needed. `keeps_pace` says that
     /// the group commits no faster than this follower. The gates of the callers then limit its
     /// load.
-    pub(super) fn on_interval(&mut self, bytes_in_flight: usize, is_awaited: bool) {
-        if bytes_in_flight < self.bytes_max() / 4 || is_awaited {
+    pub(super) fn on_interval(&mut self, bytes_in_flight: usize, keeps_pace: bool) {
+        if bytes_in_flight < self.bytes_max() / 4 || keeps_pace {
             let timed = self.timed.filter(|_| bytes_in_flight > 0);
             *self = Self { timed, ..Self::default() };
         }
         let Some(timed) = &mut self.timed else { return };
         timed.intervals = timed.intervals.saturating_add(1);
-        if timed.intervals >= LAGS_AFTER && !is_awaited && self.bytes_max.is_none() {
+        if timed.intervals >= LAGS_AFTER && !keeps_pace && self.bytes_max.is_none() {
             self.bytes_max = Some(BYTES_MIN.max(bytes_in_flight / 2));
             self.timed = None;
         }

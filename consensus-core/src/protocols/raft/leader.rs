@@ -173,7 +173,7 @@ impl Leader {
         if now >= self.interval_due {
             self.interval_due = now + state.config.heartbeat();
             for progress in self.progress.values_mut() {
-                progress.on_interval(state.committed());
+                progress.on_interval(state.committed(), state.is_disk_slow(now));
             }
         }
         self.manage_transfers(state, now, out);

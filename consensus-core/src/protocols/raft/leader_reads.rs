@@ -5,7 +5,7 @@ use super::{
     Raft, leader::Leader, message::Message, mutant::Mutant, progress::Progress, state::State,
 };
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -94,7 +94,7 @@ impl Leader {
         lease: bool,
         out: &mut Effects<Raft>,
     ) {
-        // The request does not count as an answer of the follower. Otherwise a steady stream of
+        // The request does not count for the check of the quorum. Otherwise a steady stream of
         // reads could keep a leader in place that no follower acknowledges (L5).
         let is_first = state.committed() < self.noop;
         let early = is_first && state.has_bug(Mutant::ReadIndexBeforeFirstCommit);
@@ -106,9 +106,37 @@ impl Leader {
             reply_read_index(state, follower, id, state.committed(), out);
             return;
         }
+        // The follower was in this term after its reads had arrived, and this replica still is. If
+        // the two are a quorum, no later leader can have been elected before these reads.
+        if !is_first && is_quorum_with(state, follower) {
+            self.quiescence.note_activity();
+            self.announce_commit(state, follower, out);
+            reply_read_index(state, follower, id, state.committed(), out);
+            return;
+        }
         self.reads.add_request(follower, id);
         self.advance_reads(state, now, out);
     }
+
+    /// Sends a follower the commit index, if that has risen since its last read. A follower of
+    /// release 0.1.3 does not learn it from a read index, and would wait for the next heartbeat.
+    fn announce_commit(&mut self, state: &State, follower: NodeId, out: &mut Effects<Raft>) {
+        let progress = self.progress.get_mut(&follower);
+        let has_risen =
+            progress.is_some_and(|progress| progress.note_announcement(state.committed()));
+        if has_risen && let Some(progress) = self.progress.get(&follower) {
+            let message = self.heartbeat(state, progress);
+            out.push(Effect::Send { to: state.config.peer(follower), message, after: None });
+        }
+    }
+}
+
+/// Returns whether this replica and one other are a majority of every active set of voters.
+fn is_quorum_with(state: &State, other: NodeId) -> bool {
+    let quorum = state.quorum(Mutant::ReadQuorumOffByOne);
+    let ignores_old_voters = state.config.node_bugs.has(NodeMutant::ReadPairOfNewVoters);
+    let quorum = if ignores_old_voters { quorum.new_half() } else { quorum };
+    quorum.reached(|node| node == state.id() || node == other)
 }
 
 /// Answers a follower's request with the index that its reads must see.

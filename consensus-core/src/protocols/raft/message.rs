@@ -166,8 +166,8 @@ pub enum Message {
         /// Whether a lease is enough to confirm the reads.
         lease: bool,
     },
-    /// Answers [`Message::ReadIndex`], once it is confirmed that the leader still led after the
-    /// request arrived.
+    /// Answers [`Message::ReadIndex`], once it is confirmed that no later leader had been elected
+    /// when the request was first sent.
     ReadIndexReply {
         /// The leader's term.
         term: Term,

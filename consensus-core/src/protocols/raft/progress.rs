@@ -36,6 +36,8 @@ pub struct Progress {
     slowness: Slowness,
     /// The latest read round that the follower answered.
     round: u64,
+    /// The latest commit index that the follower was sent for its reads.
+    announced_commit: Index,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -73,6 +75,9 @@ const LOST_AFTER: u8 = 2;
 /// queued on a busy link, where copies would make all later Appends late too.
 const BLIND_REPEAT_BYTES_MAX: usize = 1 << 10;
 
+/// So many bytes in flight may be taken to wait for a slow disk. More could block a slow link.
+const UNSYNCED_BYTES_MAX: usize = 128 << 10;
+
 impl Progress {
     /// Starts to probe a follower whose log is unknown, with the entry after `last`.
     pub(super) fn new(last: Index) -> Self {
@@ -85,7 +90,14 @@ impl Progress {
             lag_limit: LagLimit::default(),
             slowness: Slowness::default(),
             round: 0,
+            announced_commit: Index::ZERO,
         }
+    }
+
+    /// Notes that the follower is sent the commit index. Returns whether that has risen.
+    pub(super) fn note_announcement(&mut self, committed: Index) -> bool {
+        let index = committed.min(self.matched);
+        std::mem::replace(&mut self.announced_commit, index) < index
     }
 
     /// Assumes without an answer that the logs agree up to `last`, for a known bug.
@@ -203,9 +215,13 @@ impl Progress {
     }
 
     /// Notes that a heartbeat interval has passed.
-    pub(super) fn on_interval(&mut self, committed: Index) {
+    pub(super) fn on_interval(&mut self, committed: Index, is_leaders_disk_slow: bool) {
         if let ReplicationMode::Replicate { bytes, .. } = self.mode {
-            self.lag_limit.on_interval(bytes, self.matched >= committed);
+            // If the leader's disk is slow, this follower is probably late because of its own, and
+            // a limit would only make its reads wait.
+            let only_waits_for_disk =
+                is_leaders_disk_slow && self.next > committed && bytes <= UNSYNCED_BYTES_MAX;
+            self.lag_limit.on_interval(bytes, self.matched >= committed || only_waits_for_disk);
         }
         self.slowness.on_interval(self.lag_limit.intervals_waited());
         if !self.repeat_delay.on_interval() {
@@ -335,12 +351,28 @@ impl Progress {
 mod tests {
     use super::*;
 
+    // Goal: among slow disks, a late follower is limited only if its backlog is large.
+    #[test]
+    fn slow_disks_are_not_taken_for_a_slow_link() {
+        let is_limited = |committed, bytes, is_leaders_disk_slow| {
+            let mut progress = Progress::new(Index::ZERO);
+            progress.on_matched(Index::ZERO);
+            progress.on_sent(Index(10), bytes);
+            (0..5).for_each(|_| progress.on_interval(Index(committed), is_leaders_disk_slow));
+            progress.append_bytes_max() < bytes
+        };
+        assert!(is_limited(10, 40_000, false));
+        assert!(!is_limited(10, 40_000, true));
+        assert!(is_limited(11, 40_000, true));
+        assert!(is_limited(10, 200_000, true));
+    }
+
     // Goal: a follower that seemed lost gets short Appends, and long ones once it answers quickly.
     #[test]
     fn lost_follower_starts_slowly() {
         let mut progress = Progress::new(Index::ZERO);
         progress.on_silent();
-        progress.on_interval(Index(1_000));
+        progress.on_interval(Index(1_000), false);
         assert_eq!(progress.append_bytes_max(), 2 << 10);
         for index in (1..=11).map(Index) {
             progress.on_sent(index, progress.append_bytes_max());

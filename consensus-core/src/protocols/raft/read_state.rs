@@ -2,6 +2,7 @@
 
 use super::{Raft, message::Message, mutant::Mutant, state::State};
 use crate::{
+    base::node_mutant::Mutant as NodeMutant,
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -9,6 +10,9 @@ use crate::{
     },
     protocols::leadership::{Confirmed, ReadBug, ReadSettings, ReadState},
 };
+
+/// With so many requests for a read index in flight, a read seldom waits for an earlier one.
+const READ_REQUESTS_MAX: usize = 16;
 
 impl ReadState for State {
     type Process = Raft;
@@ -42,6 +46,11 @@ impl ReadState for State {
         self.read_id
     }
 
+    fn read_requests_max(&self) -> usize {
+        // That bug shows only if reads wait for a request.
+        if self.has_bug(Mutant::ReadJoinsRepeatedRequest) { 1 } else { READ_REQUESTS_MAX }
+    }
+
     fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Raft>) {
         let Some(leader) = self.leader else { return };
         // The request contains the term, so only the term must be durable.
@@ -67,6 +76,9 @@ impl ReadState for State {
             ReadBug::TokenIgnored => Mutant::TokenIgnored,
             ReadBug::TimedAtReply => Mutant::StaleTimedAtReply,
             ReadBug::JoinsRepeatedRequest => Mutant::ReadJoinsRepeatedRequest,
+            ReadBug::LaterRequestConfirmed => {
+                return self.config.node_bugs.has(NodeMutant::ReadReplyCoversLater);
+            }
             ReadBug::LeaseMixed => Mutant::LeaseRequestMixed,
         })
     }

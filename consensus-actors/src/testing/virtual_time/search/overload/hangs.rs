@@ -81,7 +81,7 @@ pub(in super::super) async fn check_slow_disks(service: &Service, load: Load, ra
     let terms_before = terms(&service.markets()[0]);
     let readers = Callers::new(service, Load::LocalQueries).await;
     let duration = Duration::from_secs(30);
-    tokio::join!(callers.offer(1_500, duration), readers.offer(150, duration), slowing);
+    tokio::join!(callers.offer(3_000, duration), readers.offer(150, duration), slowing);
     assert_eq!(terms(&service.markets()[0]), terms_before, "slow disks cause an election");
     callers.await_answers().await;
     callers.assert_served(began, Duration::from_secs(5), "with slow disks");
