@@ -1,5 +1,7 @@
 //! Which group of a family has a key, and the names of these groups.
 
+use std::fmt::Write;
+
 use consensus_core::{GroupId, regions::root_of};
 
 /// Where the groups of a family have their replicas.
@@ -27,7 +29,13 @@ pub(crate) fn group_of(key: &str, groups: usize) -> usize {
 /// since they would look for the same key in different groups. An eventual family has the number 0,
 /// and one group with its own name.
 pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
-    if groups == 0 { family.to_owned() } else { format!("{family}.{}-of-{groups}", number + 1) }
+    // Each call over HTTP needs such a name, and `format!` would allocate several times.
+    let mut name = String::with_capacity(family.len() + ".1000-of-1000".len());
+    name.push_str(family);
+    if groups > 0 {
+        write!(name, ".{}-of-{groups}", number + 1).expect("a string takes any text");
+    }
+    name
 }
 
 /// Returns the names of the groups with which a family begins.

@@ -31,6 +31,11 @@ pub(crate) trait Platform: Send + Sync {
     /// Draws a random number that no other process draws.
     fn random(&self) -> io::Result<u64>;
 
+    /// Draws a random number of 128 bits, for ids that must be unique among all clusters.
+    fn random_id(&self) -> io::Result<u128> {
+        Ok(u128::from(self.random()?) << 64 | u128::from(self.random()?))
+    }
+
     /// Returns how much memory the process uses, and how much more it may use.
     fn memory(&self) -> Memory;
 
@@ -39,11 +44,6 @@ pub(crate) trait Platform: Send + Sync {
 }
 
 impl dyn Platform {
-    /// Draws a random number of 128 bits, for ids that must be unique among all clusters.
-    pub(crate) fn random_id(&self) -> io::Result<u128> {
-        Ok(u128::from(self.random()?) << 64 | u128::from(self.random()?))
-    }
-
     /// Starts a job that blocks. The future returns its result.
     pub(crate) fn unblock<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
@@ -101,6 +101,13 @@ impl Platform for SystemPlatform {
 
     fn random(&self) -> io::Result<u64> {
         getrandom::u64().map_err(io::Error::other)
+    }
+
+    // Each transaction draws an id, so this makes one system call instead of two.
+    fn random_id(&self) -> io::Result<u128> {
+        let mut bytes = [0; size_of::<u128>()];
+        getrandom::fill(&mut bytes).map_err(io::Error::other)?;
+        Ok(u128::from_le_bytes(bytes))
     }
 
     fn memory(&self) -> Memory {

@@ -163,15 +163,16 @@ impl Plan {
         default_home: Arc<dyn CallSink>,
     ) -> Result<Self> {
         let count = calls.len();
+        let key = key.map(|key| (key, digest(&calls, true)));
         let scoped_key = match &key {
-            Some(CallersKey { text, scope: Some(scope) }) => {
-                Some(ScopedKey::new(&calls, scope.call, text, digest(&calls, true))?)
+            Some((CallersKey { text, scope: Some(scope) }, claimed)) => {
+                Some(ScopedKey::new(&calls, scope.call, text, *claimed)?)
             }
             Some(_) | None => None,
         };
-        let key = key.filter(CallersKey::belongs_to_family);
-        let key = key.map(|key| (key.text, digest(&calls, true), digest(&calls, false)));
-        let mut groups: SortedMap<GroupId, Branch> = SortedMap::new();
+        let key = key.filter(|(key, _)| key.belongs_to_family());
+        let key = key.map(|(key, claimed)| (key.text, claimed, digest(&calls, false)));
+        let mut branches = Vec::with_capacity(count.min(PARTICIPANTS_MAX));
         let mut services: SortedMap<String, Branch> = SortedMap::new();
         for (position, call) in calls.into_iter().enumerate() {
             match call {
@@ -179,13 +180,7 @@ impl Plan {
                     let info = group_info(&*sink)?;
                     let call = addressed(&*sink, ask).ok_or_else(foreign_call)?;
                     let sink = group_sink(&info)?;
-                    let branch = groups.entry(info.id).or_insert_with(|| Branch {
-                        target: Target::Group { info, sink },
-                        calls: Vec::new(),
-                        positions: Vec::new(),
-                    });
-                    branch.calls.push(call);
-                    branch.positions.push(position);
+                    add_call(&mut branches, info, sink, call, position);
                 }
                 PlannedCall::Service { name, service, prepare, .. } => {
                     let target = Target::Service { name: name.clone(), service, prepare };
@@ -196,7 +191,7 @@ impl Plan {
                 }
             }
         }
-        let branches: Vec<Branch> = services.into_values().chain(groups.into_values()).collect();
+        branches.splice(..0, services.into_values());
         let info = match chosen_home(&branches) {
             Some(info) => info.clone(),
             None => group_info(&*default_home)?,
@@ -292,6 +287,28 @@ impl Plan {
         let times =
             self.branches.iter().filter_map(Branch::group).map(|info| info.status.voter_time());
         times.fold(home.status.voter_time(), WallTime::max)
+    }
+}
+
+/// Adds a call to the branch of its group. The branches stay in the order in which they are locked.
+pub(super) fn add_call(
+    branches: &mut Vec<Branch>,
+    info: HostedGroupInfo,
+    sink: Arc<dyn CallSink>,
+    call: Call,
+    position: usize,
+) {
+    // A service has no id, and so comes before all groups.
+    let id_of = |branch: &Branch| branch.group().map(|group| group.id);
+    match branches.binary_search_by_key(&Some(info.id), id_of) {
+        Ok(at) => {
+            branches[at].calls.push(call);
+            branches[at].positions.push(position);
+        }
+        Err(at) => {
+            let target = Target::Group { info, sink };
+            branches.insert(at, Branch { target, calls: vec![call], positions: vec![position] });
+        }
     }
 }
 

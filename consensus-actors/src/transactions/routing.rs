@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use consensus_core::{
     replica::with_key_of,
-    sorted::SortedMap,
     transaction::{Call, REGIONS_MAX},
 };
 
-use super::branch::{Branch, HomeGroup, Plan, Target, chosen_home, group_info, group_sink};
+use super::branch::{
+    Branch, HomeGroup, Plan, Target, add_call, chosen_home, group_info, group_sink,
+};
 use crate::{
     base::error::{Code, Error, Result},
     group::calls::{pending_call::HostedGroupInfo, router::Router},
@@ -73,7 +74,6 @@ impl Plan {
     /// region that gets calls, in the order of their ids.
     fn routed_branches(&self) -> Result<Vec<Branch>> {
         let mut branches = Vec::new();
-        let mut by_group = SortedMap::new();
         for branch in &self.branches {
             let Target::Group { info, sink: root } = &branch.target else {
                 branches.push(branch.clone());
@@ -89,16 +89,9 @@ impl Plan {
                 // The root gets the call if it is not split, or if the call names no key.
                 let sink = owner.unwrap_or_else(|| Arc::clone(root));
                 let info = group_info(&*sink)?;
-                let routed = by_group.entry(info.id).or_insert_with(|| Branch {
-                    target: Target::Group { info, sink },
-                    calls: Vec::new(),
-                    positions: Vec::new(),
-                });
-                routed.calls.push(call.clone());
-                routed.positions.push(*position);
+                add_call(&mut branches, info, sink, call.clone(), *position);
             }
         }
-        branches.extend(by_group.into_values());
         Ok(branches)
     }
 }

@@ -196,7 +196,12 @@ pub(crate) fn take_list<T: Decode>(input: &mut Bytes, limit: usize) -> Result<Ve
     if count > limit {
         return Err(DecodeError::Invalid("number of items"));
     }
-    (0..count).map(|_| T::decode(input)).collect()
+    // `collect` would reserve room for four items, but most lists have one.
+    let mut items = Vec::with_capacity(count.min(1));
+    for _ in 0..count {
+        items.push(T::decode(input)?);
+    }
+    Ok(items)
 }
 
 /// Appends a value that may be absent.

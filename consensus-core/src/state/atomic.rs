@@ -17,6 +17,7 @@ impl Cx {
         is_error: impl FnOnce(&R) -> bool,
     ) -> R {
         // A transaction drops its own copy if a call fails, and otherwise repeats the same calls.
+        // They then succeed again, because they are deterministic and the state was locked.
         if std::mem::take(&mut self.is_undone_by_transaction) {
             return command(state, self);
         }

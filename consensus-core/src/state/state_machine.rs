@@ -6,6 +6,7 @@ use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 /// The reason why an encoded state cannot be decoded as the requested type.
 pub use rmp_serde::decode::Error as StateError;
 use serde::{Serialize, de::DeserializeOwned};
+use smol_str::{SmolStr, ToSmolStr};
 
 use crate::{
     base::{
@@ -327,21 +328,21 @@ pub fn operation_name(encoded: &[u8]) -> Option<&str> {
 
 /// A part of a state machine's state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(String);
+pub struct Key(SmolStr);
 
 impl Key {
     /// Creates the key of a part. Parts with the same name count as one part, which is always safe.
     pub fn new(name: impl fmt::Display) -> Self {
-        Self(name.to_string())
+        Self(name.to_smolstr())
     }
 
     /// Does what [`Self::new`] does, without the cost of formatting.
     pub(crate) fn of_text(name: &str) -> Self {
-        Self(name.to_owned())
+        Self(SmolStr::new(name))
     }
 
     pub(crate) fn into_text(self) -> String {
-        self.0
+        self.0.into()
     }
 
     /// Returns the name.

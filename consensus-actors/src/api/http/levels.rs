@@ -1,6 +1,6 @@
 //! The level of a call to an eventual group in an HTTP request, and session tokens.
 
-use std::sync::Arc;
+use std::{fmt::Write, sync::Arc};
 
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, http::header::HeaderName};
 use consensus_core::{
@@ -19,6 +19,9 @@ use crate::{
 
 /// The header with a session token, in requests and in answers.
 pub(super) const SESSION_TOKEN: &str = "Session-Token";
+
+/// Has room for the token of a group with a log.
+const USUAL_TOKEN_BYTES: usize = 64;
 
 /// Returns the options of a command or a delete.
 pub(super) fn of_write(request: &HttpRequest) -> Result<EventualOptions> {
@@ -66,7 +69,9 @@ pub(super) fn ok_with_token(token: Option<Arc<SessionToken>>) -> HttpResponseBui
     let mut response = HttpResponse::Ok();
     if let Some(token) = token {
         let name = const { HeaderName::from_static("session-token") };
-        response.insert_header((name, token.to_string()));
+        let mut text = String::with_capacity(USUAL_TOKEN_BYTES);
+        write!(text, "{token}").expect("a string takes any text");
+        response.insert_header((name, text));
     }
     response
 }

@@ -21,6 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::{
     Rejection, Reply,
@@ -229,7 +230,7 @@ impl Keys {
                 self.long_bytes += long.len();
                 self.long_replies.insert(push(&[Rejection::ReplyDropped.tag()]), long);
             }
-            Ok(short) => _ = push(&[&[0], &*short].concat()),
+            Ok(short) => _ = push(&concatenated(&[&[0], &short])),
             Err(rejection) => _ = push(&[rejection.tag()]),
         }
     }
@@ -449,9 +450,20 @@ fn is_in_span(key: &[u8], layout: Layout, span: &Span) -> Option<bool> {
 /// The usual key. Each `x` is a hexadecimal digit in lower case.
 const UUID: &[u8; 36] = b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx";
 
+/// Bytes that need no allocation if they are as short as a usual key or reply.
+type ShortBytes = SmallVec<[u8; 128]>;
+
+pub(super) fn concatenated(parts: &[&[u8]]) -> ShortBytes {
+    let mut bytes = ShortBytes::new();
+    for part in parts {
+        bytes.extend_from_slice(part);
+    }
+    bytes
+}
+
 /// Returns a key as it is kept in memory. If it ends with a UUID, that takes 16 bytes. A last byte
 /// says how many bytes this has saved.
-fn packed(key: &[u8]) -> Vec<u8> {
+fn packed(key: &[u8]) -> ShortBytes {
     let parse = |text: &[u8; 36]| {
         UUID.iter().zip(text).try_fold(0_u128, |all, pair| match pair {
             (b'-', b'-') => Some(all),
@@ -461,8 +473,8 @@ fn packed(key: &[u8]) -> Vec<u8> {
         })
     };
     match key.split_last_chunk().and_then(|(prefix, text)| Some((prefix, parse(text)?))) {
-        Some((prefix, uuid)) => [prefix, &uuid.to_le_bytes(), &[20]].concat(),
-        None => [key, &[0]].concat(),
+        Some((prefix, uuid)) => concatenated(&[prefix, &uuid.to_le_bytes(), &[20]]),
+        None => concatenated(&[key, &[0]]),
     }
 }
 

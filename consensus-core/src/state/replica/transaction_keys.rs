@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{
     AnyState, Rejection, Replica, Reply, TRANSACTIONS_FROM,
-    keys::{SCOPED_KEYS_FROM, unquoted},
+    keys::{SCOPED_KEYS_FROM, concatenated, unquoted},
 };
 use crate::{
     base::{codec::Decode, node_mutant::Mutant as NodeMutant},
@@ -36,7 +36,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the name of a transaction's key in the table. No command's key has that name.
     pub(super) fn stored_transaction_key<'a>(&self, key: &'a TransactionKey) -> Cow<'a, [u8]> {
         match self.scope_of(key) {
-            Some((state, key)) => Cow::Owned(self.key_of_state(state, &[&[CLAIM], key].concat())),
+            Some((state, key)) => {
+                Cow::Owned(self.key_of_state(state, &concatenated(&[&[CLAIM], key])))
+            }
             None => unquoted(&key.key),
         }
     }
