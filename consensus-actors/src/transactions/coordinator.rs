@@ -21,7 +21,7 @@ use super::{
     attempt::{Attempt, End, Setbacks},
     branch::{Plan, PlannedCall},
     joining::KeyedCall,
-    key::await_scopes,
+    key::are_scopes_known,
     services::TransactionServices,
 };
 use crate::{
@@ -40,7 +40,7 @@ use crate::{
 /// How long the coordinator collects finished transactions before it tells their homes.
 const FORGET_AFTER: Duration = Duration::from_millis(100);
 
-/// The pause while this node does not host a new region yet.
+/// The pause while this node does not host a new region yet, or does not know a group's versions.
 const HOSTING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs the transactions that begin on a node.
@@ -236,8 +236,10 @@ impl Coordination {
                 Err(error) if error.code() == Code::Moved => End::Moved(None, error),
                 routed => {
                     let routed = routed?;
-                    if routed.scoped_key.is_some() {
-                        await_scopes(&routed, deadline).await?;
+                    if !are_scopes_known(&routed, deadline)? {
+                        // Meanwhile, a backup may begin or keys may move.
+                        sleep(HOSTING_PAUSE).await;
+                        continue;
                     }
                     let drawn = self.services.draw_id()?;
                     let id = keyed_call.as_mut().map_or(drawn, |call| call.add_attempt(drawn));

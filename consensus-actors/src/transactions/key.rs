@@ -1,10 +1,8 @@
 //! The idempotency key of a transaction, and the state to which it may belong.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use consensus_core::internal::SCOPES_FROM;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::branch::{Branch, Plan};
 use crate::{
@@ -14,9 +12,6 @@ use crate::{
     },
     group::calls::node_request::Scope,
 };
-
-/// The pause while a node that has just started learns the versions of its groups.
-const VERSIONS_PAUSE: Duration = Duration::from_millis(20);
 
 /// An idempotency key as its caller has given it.
 pub(crate) struct CallersKey {
@@ -54,26 +49,38 @@ pub(crate) fn two_scopes() -> Error {
     Error::new(Code::InvalidArgument, message)
 }
 
-/// Waits until all groups of a transaction know keys with a scope. A key never falls back to its
-/// family, because a retry after the update would not find it there.
-pub(super) async fn await_scopes(plan: &Plan, deadline: Instant) -> Result {
-    let key_home = plan.key_home.as_ref().map(|home| &home.info);
-    for group in plan.branches.iter().filter_map(Branch::group).chain(key_home) {
-        while group.status.versions().framework < SCOPES_FROM {
-            let members = group.status.release().members;
-            let has_older_member =
-                members.values().flatten().any(|versions| versions.framework < SCOPES_FROM);
-            if has_older_member || Instant::now() >= deadline {
-                let message = format!(
-                    "{:?} takes idempotency keys with a scope once all its members have started \
-                     with release 0.1.4 or a later one; start or update them, check that this node \
-                     reaches them, and call again",
-                    group.name
-                );
-                return Err(Error::new(Code::NotYet, message));
-            }
-            sleep(VERSIONS_PAUSE).await;
-        }
+/// Returns whether all groups of a transaction can take its key. A node that has just started does
+/// not know that yet.
+///
+/// # Errors
+/// If waiting would not help. A key never falls back to its family, because a retry after the
+/// update would not find it there.
+pub(super) fn are_scopes_known(plan: &Plan, deadline: Instant) -> Result<bool> {
+    if plan.scoped_key.is_none() {
+        return Ok(true);
     }
-    Ok(())
+    let key_home = plan.key_home.as_ref().map(|home| &home.info);
+    let mut groups = plan.branches.iter().filter_map(Branch::group).chain(key_home);
+    let Some(group) = groups.find(|group| group.status.versions().framework < SCOPES_FROM) else {
+        return Ok(true);
+    };
+    let members = group.status.release().members;
+    if members.values().flatten().any(|versions| versions.framework < SCOPES_FROM) {
+        let message = format!(
+            "{:?} takes idempotency keys with a scope once all its members run release 0.1.4 or a \
+             later one; update them, and call again",
+            group.name
+        );
+        return Err(Error::new(Code::NotYet, message));
+    }
+    if Instant::now() >= deadline {
+        let message = format!(
+            "this node has not learned yet whether {:?} takes idempotency keys with a scope; start \
+             the members that are down, and call again unchanged: an earlier call with this key \
+             may have committed",
+            group.name
+        );
+        return Err(Error::new(Code::NoLeader, message));
+    }
+    Ok(false)
 }

@@ -324,8 +324,9 @@ pub(super) fn describe(answer: &Answer, positions: &[usize]) -> Error {
             Error::new(Code::Busy, message)
         }
         Answer::KeyReused => {
-            let message = "this idempotency key was used for something else, or for a transaction \
-                           that was forced to abort; use a new key for a new transaction";
+            let message = "this idempotency key was used for something else; use a new key for a \
+                           new transaction. If you have only retried, an operator has forced a \
+                           part to abort: see `tx list` before you repeat it with a new key";
             Error::new(Code::KeyReused, message)
         }
         Answer::Superseded => {

@@ -106,3 +106,22 @@ fn scoped_key_survives_the_death_of_all_nodes() {
     }
     assert_eq!(pay(&cluster, "scope", "bank/shop/2").json()["replies"], json!([2, 2, 2]));
 }
+
+// Goal: a scope that is null or in the URL does not turn the key into one without a scope.
+#[test]
+fn misplaced_scope_is_refused() {
+    let cluster = Cluster::start_bank(1);
+    let pay = |path: &str, body: Value| {
+        let headers = [("Idempotency-Key", "order-17")];
+        Http::new()
+            .send("POST", cluster.http(1), path, &headers, &body.to_string())
+            .expect("the node runs")
+    };
+    let call =
+        json!({ "group": "bank", "key": "a", "call": "deposit", "arguments": { "cents": 1 } });
+    for field in ["scope", "transitional_scope"] {
+        let path = format!("/v1/transactions?{field}=bank/a");
+        pay(&path, json!({ "calls": [call] })).refused(400, "CX150");
+        pay("/v1/transactions", json!({ "calls": [call], field: null })).refused(400, "CX153");
+    }
+}

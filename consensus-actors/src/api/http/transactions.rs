@@ -14,7 +14,7 @@ use consensus_core::{
     scan::KeyRange,
     transaction::{Answer, Decision, TransactionCommand, TransactionId},
 };
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::{Request, deadline, header, levels, ok, read_parameters};
@@ -55,8 +55,28 @@ struct Transaction<'a> {
     calls: Vec<CallInTransaction<'a>>,
     timeout: Option<String>,
     /// The state to which the idempotency key belongs: `FAMILY/KEY`, or `GROUP`.
+    #[serde(default, deserialize_with = "scope_name")]
     scope: Option<String>,
+    #[serde(default, deserialize_with = "scope_name")]
     transitional_scope: Option<String>,
+}
+
+/// Refuses `null`. A caller's unset variable would otherwise turn the key into another one.
+fn scope_name<'de, D: Deserializer<'de>>(
+    field: D,
+) -> std::result::Result<Option<String>, D::Error> {
+    String::deserialize(field).map(Some)
+}
+
+/// Refuses a scope in the URL, where nodes of earlier releases would ignore it.
+fn refuse_scope_in_url(parameters: &str) -> Result {
+    let is_scope =
+        |text: &str| text.starts_with("scope=") || text.starts_with("transitional_scope=");
+    if parameters.split('&').any(is_scope) {
+        let message = "a scope cannot be in the URL; make it a field of the body, beside `calls`";
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -94,6 +114,7 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     let caller = request.caller().clone();
     let Request { node, http, body, .. } = request;
     node.check_membership()?;
+    refuse_scope_in_url(http.query_string())?;
     let body = json::without_mark(&body);
     let transaction = json::check(&body).and_then(|()| serde_json::from_slice(&body));
     let Transaction { calls, timeout, scope, transitional_scope } =
@@ -122,8 +143,9 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
         planned.push(call);
     }
     if let Some(name) = scope_name.filter(|_| scope.is_none()) {
-        return Err(unchanged_scope()
-            .with_prefix(&format!("scope {name:?}, read as FAMILY/KEY or GROUP: ")));
+        return Err(unchanged_scope().with_prefix(&format!(
+            "scope {name:?}, read as GROUP or as FAMILY/KEY like \"bank/alice\": "
+        )));
     }
     let key = header(&http, "Idempotency-Key", Code::InvalidKey)?;
     let key = CallersKey::new(key.map(idempotency_key).transpose()?, scope)?;

@@ -93,7 +93,8 @@ pub enum Code {
     /// Inspect it with `saga show`, `tx show` or `status`.
     OrderRefused,
     /// CX160: The idempotency key was already used for a different request. Use a new key for each
-    /// new request.
+    /// new request. An unchanged retry of a transaction gets this error if an operator has forced
+    /// its scope to abort; check `tx list` then.
     KeyReused,
     /// CX161: The idempotency key is invalid, for example empty or too long. Correct it as the
     /// message says.
@@ -157,7 +158,8 @@ pub enum Code {
     // of the other variants.
     /// CX116: Some members run a release of your program that lacks the command, or lacks the
     /// version of the index that you query. Finish the rolling update, check `version_max`, and
-    /// retry. An index on disk also gives this error while it is being built.
+    /// retry. An index on disk also gives this error while it is being built, and an idempotency
+    /// key with a scope until all members run release 0.1.4.
     NotYet,
     /// CX117: The group has stopped, because no node can apply its commands, or its replica on the
     /// called node hangs. Run `doctor` for the cause and the fix.

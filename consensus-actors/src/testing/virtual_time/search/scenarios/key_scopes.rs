@@ -153,6 +153,23 @@ fn scope_awaits_the_update() {
     });
 }
 
+// Goal: a node that restarts alone tells a caller to retry, and does not blame the release.
+#[test]
+fn lone_node_asks_for_a_retry() {
+    run(plan(), async |service, _| {
+        pay_patiently(&service.running(1), 0).await;
+        for node in service.nodes() {
+            service.machines.crash(node, false);
+        }
+        service.restart(1);
+        let error = pay(&service.await_host(1).await, 0, KeyForm::Scoped).await.unwrap_err();
+        assert!(matches!(error.code(), Code::NoLeader | Code::Deadline), "{error}");
+        service.restart(2);
+        service.restart(3);
+        pay_patiently(&service.running(1), 0).await;
+    });
+}
+
 // Goal: the repeat of a committed transaction does not run the code of its service.
 #[test]
 fn repeat_calls_no_service() {
