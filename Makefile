@@ -2,7 +2,7 @@
 
 .PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
 	verify-rest verify-tests verify-lints format lint doc packages deny \
-	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-peers
+	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-import bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -137,6 +137,11 @@ bench-workflows:
 	cargo build --release -p examples --features disk,workflows --example runs
 	npm install --prefix $(TARGET)/restate @restatedev/restate-server@1.8.1 @restatedev/restate-sdk@1.17.2
 	comparison/workflows $(TARGET)/release/examples --data $(TARGET) --restate $(TARGET)/restate $(ARGS)
+
+# Compares an import with the same calls from Rust. Needs GNU time.
+bench-import:
+	cargo build --release -p examples --example pages
+	comparison/import $(TARGET)/release/examples --data $(TARGET)
 
 # Compares this framework with other libraries. It takes about half an hour on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.

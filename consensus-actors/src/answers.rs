@@ -6,7 +6,10 @@ use consensus_core::{NodeId, Outcome, eventual, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::net::keys::evidence::EvidenceFile;
+use crate::{
+    base::error::{Code, Error},
+    net::keys::evidence::EvidenceFile,
+};
 
 /// Returns an answer as JSON, with the names of its fields in order.
 pub(crate) fn to_json(answer: &impl Serialize) -> Value {
@@ -32,6 +35,13 @@ pub(crate) struct Problem {
     pub(crate) call: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reply: Option<Value>,
+}
+
+impl From<Problem> for Error {
+    fn from(Problem { code, detail, outcome, .. }: Problem) -> Self {
+        Self::new(Code::of_text(&code).unwrap_or(Code::Unreachable), detail)
+            .with_outcome(outcome.unwrap_or(Outcome::Unknown))
+    }
 }
 
 /// The reply to a command or a query.

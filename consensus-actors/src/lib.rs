@@ -57,6 +57,7 @@
 //! | find states by a value other than their key | [`index`](mod@index) |
 //! | use timers, events, watches, messages or singletons | [`effects`] |
 //! | change several states atomically | [`transaction`] |
+//! | give each email address only one account | [`unique`] |
 //! | run steps that are undone if one fails | [`saga`](mod@saga) |
 //! | call or implement an HTTP service in such a step | [`saga::http`] |
 //! | run an async function that sleeps for days and waits for signals | `workflow` |
@@ -87,8 +88,7 @@
     reason = "only the modules of a node are checked"
 )]
 
-// The macros refer to this crate by its name, also in the crate's own tests.
-#[cfg(test)]
+// The macros refer to this crate by its name.
 extern crate self as consensus_actors;
 
 // Each module imports only from those above it.
@@ -126,6 +126,8 @@ pub mod saga;
 #[cfg(feature = "workflows")]
 #[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod workflow;
+// A ready-made state for unique values.
+pub mod unique;
 // PostgreSQL in transactions.
 mod participants;
 // The builder, HTTP and the command line.

@@ -252,8 +252,7 @@ async fn shard(cluster: &Cluster) -> Result {
 }
 
 async fn keep_on_disk(cluster: &Cluster) -> Result {
-    let host =
-        |node: &Node| node.family::<Tally>("stored").each(|group| group.storage(Storage::Disk));
+    let host = |node: &Node| node.family::<Tally>("stored").storage(Storage::Disk);
     assert_eq!(cluster.on_each_node(host).await?[0].at("a").add().await?, 1);
     Ok(())
 }

@@ -9,6 +9,7 @@ mod client;
 mod decisions;
 mod effects;
 mod eventual;
+mod families;
 mod features;
 mod indexes;
 mod leadership;

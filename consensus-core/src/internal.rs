@@ -39,7 +39,9 @@ pub use crate::{
             context::{Arrival, arrival_of, send_ticket},
             sinks::{INDIRECT_STARTS_FACTOR, SINK_REPLIES_FROM, SinkLimits},
         },
+        keyed::read_map_length,
         replica::{
+            export::{ExportedState, SavedHead},
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
             repair::{REPAIRS_FROM, RepairStep},

@@ -205,6 +205,19 @@ class Case(unittest.TestCase):
         self.addCleanup(node.kill)
         return node
 
+    def start_postgres(self):
+        """Returns the connection string, and a function that runs SQL."""
+        programs = Path(shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))).resolve().parent
+        # PostgreSQL refuses to run as root.
+        as_nobody, port = ["unshare", "--map-user=nobody"], next(PORTS)
+        run(*as_nobody, programs / "initdb", "--auth=trust", "--username=depot", "--no-sync", "database")
+        command = [*as_nobody, programs / "postgres", "-D", "database", "-p", str(port), "-k", "", "-F"]
+        server = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
+        self.addCleanup(server.terminate)
+        address = f"host=127.0.0.1 port={port} user=depot dbname=postgres"
+        eventually(lambda: "accepting" in run(programs / "pg_isready", "-d", address, code=None))
+        return address, lambda sql: run(programs / "psql", "-At", "-c", sql, address).split()
+
     def cluster(self, count=3, seed=None, **settings):
         """Returns founders that are not started."""
         nodes = [self.node(number + 1, **settings) for number in range(count)]

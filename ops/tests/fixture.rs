@@ -55,6 +55,11 @@ async fn main(node: Node) -> consensus_actors::Result {
         })?;
         node.family::<Tag>("tags").groups(2).sharding(consensus_actors::Sharding::Hash).await?;
     }
+    if env::var_os("VAULT").is_some() {
+        node.authorize(|call| call.operation != "export" || call.key != Some("secret"));
+        let vault = node.family::<Safe>("vault").groups(1).await?;
+        vault.at("a").fill().await?;
+    }
     if let Ok(provider) = env::var("PROVIDER") {
         host_billing(&node, provider).await?;
     }
@@ -297,6 +302,23 @@ impl Tag {
     #[command]
     fn count(&mut self) {
         self.uses += 1;
+    }
+}
+
+/// Its fields have other forms in MessagePack than in JSON.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String)]
+struct Safe {
+    amount: u128,
+    #[replica(trust = "an address is plain data")]
+    host: Option<std::net::Ipv4Addr>,
+}
+
+#[replicated(program_only)]
+impl Safe {
+    #[command]
+    fn fill(&mut self) {
+        *self = Self { amount: u128::MAX, host: Some([10, 0, 0, 1].into()) };
     }
 }
 

@@ -6,10 +6,7 @@ import http.client
 import http.server
 import itertools
 import json
-import shutil
-import subprocess
 import threading
-from pathlib import Path
 
 from browser import BrowserCase, expect
 from cluster import PORTS, cli, eventually, kill, run, start
@@ -43,19 +40,6 @@ class Workflows(BrowserCase):
         for node in nodes:
             node.env["PROVIDER_URL"] = f"http://127.0.0.1:{provider.server_port}"
         return start(nodes), provider.requests
-
-    def start_postgres(self):
-        """Returns the connection string, and a function that runs SQL."""
-        programs = Path(shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))).resolve().parent
-        # PostgreSQL refuses to run as root.
-        as_nobody, port = ["unshare", "--map-user=nobody"], next(PORTS)
-        run(*as_nobody, programs / "initdb", "--auth=trust", "--username=depot", "--no-sync", "database")
-        command = [*as_nobody, programs / "postgres", "-D", "database", "-p", str(port), "-k", "", "-F"]
-        server = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
-        self.addCleanup(server.terminate)
-        address = f"host=127.0.0.1 port={port} user=depot dbname=postgres"
-        eventually(lambda: "accepting" in run(programs / "pg_isready", "-d", address, code=None))
-        return address, lambda sql: run(programs / "psql", "-At", "-c", sql, address).split()
 
     def test_billing_survives_kills_and_a_restore(self):
         nodes, requests = self.start_billing()

@@ -59,6 +59,8 @@ pub(crate) enum KnownBug {
     VotesAfterGapLost,
     /// A backup on a node that has just joined lacks the regions that were split off.
     BackupMissesSplit,
+    /// An export from a backup also has the copies of keys that a region does not own.
+    ExportIgnoresSpans,
     /// `recover` names no loss for a family of which a joining node has no replica yet.
     RecoverMissesFamily,
     /// A connection through a relay that has lost its power is never replaced.

@@ -22,3 +22,6 @@ pub(crate) fn directory_id() -> GroupId {
 /// The maximum size of an encoded command or query, with the key of its state. It must fit into a
 /// log entry, and the entry into a frame.
 pub const COMMAND_BYTES_MAX: usize = consensus_core::server::COMMAND_BYTES_MAX;
+
+/// The maximum number of commands in one request over HTTP.
+pub(crate) const BATCH_CALLS_MAX: usize = 1_000;

@@ -1,6 +1,6 @@
 //! A hosted group as tools use it: commands and queries by name, arguments as JSON or as text.
 
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{future::Future, io::Read, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -83,6 +83,8 @@ pub(crate) struct HostedType {
     pub(crate) indexes: &'static [crate::schema::IndexType],
     pub(crate) trusted_field: Option<&'static str>,
     pub(crate) digest: fn(&dyn AnyState) -> Option<StateDigest>,
+    /// Reads one encoded state of this form, and returns it as JSON.
+    pub(crate) state_to_json: StateToJson,
     /// Returns a hash of the version and of the types in the state.
     pub(crate) schema: fn() -> u64,
     pub(crate) encode_command: Encoder<(Bytes, bool)>,
@@ -117,6 +119,8 @@ pub struct ToolAdapter {
     /// The commands that need the role `operate`.
     pub(crate) operator_commands: &'static [&'static str],
 }
+
+pub(crate) type StateToJson = fn(u32, &mut dyn Read) -> Result<String, String>;
 
 type Encoder<T> = fn(&Operation, &NamedCall<'_>) -> Result<T>;
 
@@ -214,17 +218,26 @@ impl Group {
         key: Option<&str>,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
+        let (call, may_batch) = self.command_call(call, key)?;
+        Ok(answer_as(call, deadline, may_batch))
+    }
+
+    /// Checks and encodes a command. Also returns whether it may share an entry of the log.
+    pub(crate) fn command_call(
+        &self,
+        call: NamedCall<'_>,
+        key: Option<&str>,
+    ) -> Result<(Call<Bytes>, bool)> {
         let Interface { commands, queries } = self.kind.state.interface;
         let operation = find_operation(&self.name, "command", &call, commands, queries)?;
-        let options = call.eventual.clone();
         let (command, may_batch) = (self.kind.encode_command)(operation, &call)?;
         let ask = match key {
             Some(key) => Ask::Keyed { key: idempotency_key(key)?, command },
             None => Ask::Command(command),
         };
-        Ok(answer_as(
+        let options = call.eventual;
+        Ok((
             Call::new(self.sink(), Ok(ask)).with_eventual(|eventual| *eventual = options),
-            deadline,
             may_batch,
         ))
     }

@@ -2,19 +2,26 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use consensus_core::NodeId;
-use tokio::time::Instant;
+use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
     config::sharding::{group_name, group_of, root_id},
-    group::{delivery::missing_workflow, hosted::Group, registry::Groups},
+    group::{
+        delivery::missing_workflow,
+        hosted::{Group, HostedType},
+        registry::Groups,
+    },
     node::settings::NodeSettings,
 };
 
@@ -31,6 +38,8 @@ pub(crate) struct Catalog {
     /// Each call that is hosting a group or a family holds a clone of this.
     hosting_calls: Arc<()>,
     started: Instant,
+    /// See [`Self::ask_for_type`].
+    wanted_type: Mutex<Option<(String, oneshot::Sender<&'static HostedType>)>>,
 }
 
 impl Catalog {
@@ -41,6 +50,23 @@ impl Catalog {
             all_hosted: AtomicBool::new(false),
             hosting_calls: Arc::default(),
             started: Instant::now(),
+            wanted_type: Mutex::default(),
+        }
+    }
+
+    /// Asks for the type with which the program hosts a group or family. The program stops there.
+    pub(crate) fn ask_for_type(&self, name: &str) -> oneshot::Receiver<&'static HostedType> {
+        let (answer, answered) = oneshot::channel();
+        *lock(&self.wanted_type) = Some((name.to_owned(), answer));
+        answered
+    }
+
+    /// Answers [`Self::ask_for_type`] if it has asked for this name, and then never returns.
+    pub(super) async fn stop_if_wanted(&self, name: &str, kind: &'static HostedType) {
+        let question = lock(&self.wanted_type).take_if(|(wanted, _)| wanted == name);
+        if let Some((_, answer)) = question {
+            answer.send(kind).ok();
+            std::future::pending().await
         }
     }
 
@@ -50,12 +76,12 @@ impl Catalog {
     }
 
     /// Returns whether the program has reported that it has hosted all its groups.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.all_hosted.load(Ordering::Acquire)
     }
 
     /// Returns the time since the node's start.
-    pub(super) fn uptime(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 

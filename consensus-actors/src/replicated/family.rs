@@ -46,10 +46,13 @@ impl<S: KeyedState> Family<S> {
     /// Returns the client of the state with this key. A key that was never used has the default
     /// state.
     pub fn at(&self, key: impl Into<S::Key>) -> S::Client {
-        let key = key.into().to_string();
+        self.client_of(key.into().to_string()).into()
+    }
+
+    pub(super) fn client_of(&self, key: String) -> Client<S> {
         let number = group_of(&key, self.groups.len());
         let group = self.groups.get(number).expect("a family has a group for each number");
-        Client::for_key(group, key).into()
+        Client::for_key(group, key)
     }
 
     /// Returns the clients of the groups, for example to transfer their leaderships. In a sharded
@@ -78,6 +81,7 @@ where
     const INDEX_TYPES: &'static [crate::schema::IndexType] = S::INDEX_TYPES;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
     const TOOL_ADAPTER: Option<crate::group::hosted::ToolAdapter> = S::TOOL_ADAPTER;
+    const STATE_TO_JSON: crate::group::hosted::StateToJson = S::STATE_TO_JSON;
 
     fn state_digest(&self) -> Option<StateDigest> {
         self.states().iter().try_fold(S::default().state_digest()?, |all, (key, state)| {

@@ -5,6 +5,7 @@
 //! [`StateMachine`] and [`Replicated`] by hand.
 
 pub(crate) mod client;
+pub(crate) mod export;
 pub(crate) mod family;
 pub(crate) mod lookup;
 pub(crate) mod scan;
@@ -22,7 +23,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     config::protocols::Protocol,
     group::{
-        hosted::{HostedType, ToolAdapter},
+        hosted::{HostedType, StateToJson, ToolAdapter},
         named_call::{encode_command, encode_query},
         replica::Replica,
     },
@@ -90,6 +91,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const TOOL_ADAPTER: Option<ToolAdapter> = None;
 
+    /// Converts a state for an export. In a family, that is the state of one key.
+    #[doc(hidden)]
+    const STATE_TO_JSON: StateToJson = export::state_to_json::<Self>;
+
     /// Returns the digest by which replicas compare their states now and then.
     ///
     /// The derive implements it. A state machine written by hand takes part if it returns
@@ -139,6 +144,7 @@ impl HostedType {
                 indexes: S::INDEX_TYPES,
                 trusted_field: S::TRUSTED_FIELD,
                 digest: |state| state.typed::<S>().state_digest(),
+                state_to_json: if S::KEEPS_SAGAS { export::refuse } else { S::STATE_TO_JSON },
                 schema: schema::state_schema::<S>,
                 operator_commands: tools.operator_commands,
                 encode_command: tools.encode_command,
@@ -156,6 +162,7 @@ impl HostedType {
             assert!(S::INTERFACE.commands.is_empty() && S::INTERFACE.queries.is_empty());
             Self {
                 digest: |_| None,
+                state_to_json: export::refuse,
                 schema: || unreachable!("a schema is only reported with a digest"),
                 encode_command: |_, _| unreachable!("the interface has no commands"),
                 encode_query: |_, _| unreachable!("the interface has no queries"),

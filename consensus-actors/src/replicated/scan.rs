@@ -10,18 +10,19 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    ReadLevel,
+    Outcome, ReadLevel,
     client::Ask,
     effects::EffectQuery,
+    index::Order,
     internal::{Demand, has_spent_read_budget},
-    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, successor},
+    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, next_after, next_at, successor},
     spans::{Layout, Span},
 };
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use twox_hash::XxHash3_64;
 
 use super::{
-    KeyedState,
+    Deletable, KeyedState,
     client::{Client, remote::config::DEFAULT_DEADLINE},
     family::Family,
 };
@@ -52,6 +53,9 @@ const SCAN_WEIGHT_BYTES: usize = 384;
 /// How many groups a scan asks at a time. Each answers with up to 1 MiB, or with one reply.
 pub(super) const GROUPS_AT_ONCE: usize = 16;
 
+/// How many states of a prefix are deleted at a time.
+pub(crate) const DELETES_AT_ONCE: usize = 250;
+
 /// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
 ///
 /// Keys come in the order of their bytes. Each group answers linearizably, at a moment of its own.
@@ -61,7 +65,7 @@ pub(super) const GROUPS_AT_ONCE: usize = 16;
 pub struct Scan<S>(ScanPlan, PhantomData<fn() -> S>);
 
 /// A page of a scan, or of a lookup in an index.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Page<T> {
     /// The keys, or the keys with their answers.
@@ -75,6 +79,38 @@ impl<S: KeyedState> Family<S> {
     /// Begins a scan of the keys that have a state.
     pub fn scan(&self) -> Scan<S> {
         Scan(ScanPlan::new(self.sinks()), PhantomData)
+    }
+
+    /// Deletes all states whose keys begin with `prefix`, and returns their number.
+    ///
+    /// This is a scan with an ordinary [delete](Client::delete) for each key. So it is not atomic,
+    /// and a state that is created meanwhile may stay.
+    ///
+    /// # Errors
+    /// [`Code::InvalidArgument`] if the prefix is empty, and those of a scan or a delete. Some
+    /// states may have been deleted, so call it again.
+    pub async fn delete_prefix(&self, prefix: &str) -> Result<u64>
+    where
+        S: Deletable,
+    {
+        check_deleted_prefix(prefix)?;
+        let mut cursor = None;
+        let mut deleted = 0;
+        let partly_done = |error: Error| error.with_outcome(Outcome::Unknown);
+        loop {
+            let scan = self.scan().prefix(prefix).limit(DELETES_AT_ONCE).resume(cursor);
+            let page = scan.keys().await.map_err(partly_done)?;
+            deleted += page.items.len() as u64;
+            let mut deletes = Vec::new();
+            for key in page.items {
+                deletes.push(self.client_of(key).delete().into_future());
+            }
+            try_join_all(deletes).await.map_err(partly_done)?;
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(deleted);
+            }
+        }
     }
 }
 
@@ -96,9 +132,20 @@ impl<S: KeyedState> Scan<S> {
         self
     }
 
-    /// Lists only keys after this one.
-    pub fn after(mut self, key: impl AsRef<str>) -> Self {
-        self.0.begin_at(Bound::Excluded(key.as_ref()));
+    /// Lists the highest keys first.
+    pub fn descending(mut self) -> Self {
+        self.0.order = Order::Descending;
+        self
+    }
+
+    /// Lists only keys that come after this one in the order of the scan.
+    pub fn after(self, key: impl AsRef<str>) -> Self {
+        self.resume(Some(key.as_ref().to_owned()))
+    }
+
+    /// Continues [`after`](Self::after) the [`next`](Page::next) of a page, or lists the first page.
+    pub fn resume(mut self, cursor: Option<String>) -> Self {
+        self.0.cursors.extend(cursor);
         self
     }
 
@@ -139,6 +186,15 @@ pub(super) fn encode_query_of_each<S: KeyedState, R: DeserializeOwned>(
     let client = Client::of_sink(Arc::clone(group));
     let (_, ask) = query(&client.into()).into_parts();
     Ok(Bytes::copy_from_slice(operation(&ask?)))
+}
+
+pub(crate) fn check_deleted_prefix(prefix: &str) -> Result {
+    if prefix.is_empty() {
+        let message =
+            "an empty prefix would delete the whole family; give the beginning of the keys";
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    Ok(())
 }
 
 pub(super) fn check_limit(keys: usize) -> Result {
@@ -190,6 +246,9 @@ pub(super) async fn run_admitted<T, F: Future<Output = Result<T>>>(
 pub(crate) struct ScanPlan {
     groups: Vec<Arc<dyn CallSink>>,
     pub(crate) range: KeyRange,
+    pub(crate) order: Order,
+    /// The keys after which the scan begins. They narrow the range once the order is known.
+    pub(crate) cursors: Vec<String>,
     /// The deadline of each request to a group.
     pub(crate) deadline: Option<Duration>,
 }
@@ -210,20 +269,26 @@ impl EncodedPage {
 impl ScanPlan {
     pub(crate) fn new(groups: Vec<Arc<dyn CallSink>>) -> Self {
         let range = KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() };
-        Self { groups, range, deadline: None }
+        Self { groups, range, order: Order::Ascending, cursors: Vec::new(), deadline: None }
     }
 
-    /// Moves the start of the range forward, and never back. So `Scan::range` and `Scan::after`
-    /// both hold, in whichever order they are called.
+    /// Moves the start of the range forward, and never back.
     pub(crate) fn begin_at(&mut self, start: Bound<&str>) {
         let start = match start {
             Bound::Included(first) => first.to_owned(),
             Bound::Excluded(key) => successor(key),
             Bound::Unbounded => return,
         };
-        if start > self.range.start {
-            self.range.start = start;
+        self.range.keep_from(start, Order::Ascending);
+    }
+
+    /// Returns the range without the earlier pages.
+    pub(crate) fn unread_range(&self) -> KeyRange {
+        let mut range = self.range.clone();
+        for cursor in &self.cursors {
+            range.keep_from(next_after(cursor, self.order), self.order);
         }
+        range
     }
 
     /// Reads one page of keys with their encoded answers. It ends at the limit of keys, at
@@ -233,7 +298,8 @@ impl ScanPlan {
     /// The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
-        let Self { groups, mut range, deadline } = self;
+        let mut range = self.unread_range();
+        let Self { groups, order, deadline, .. } = self;
         let range_hash = XxHash3_64::oneshot(range.start.as_bytes()) as u32;
         let first_group = Arc::clone(&groups[0]);
         Box::pin(run_admitted(first_group, range_hash, deadline, move |deadline| async move {
@@ -244,8 +310,8 @@ impl ScanPlan {
             // One round of queries may not fill the page, for example at the end of a region.
             // `range` is what remains to be read.
             loop {
-                let page = read_page(&groups, &range, deadline).await?;
-                costly_rounds += usize::from(has_spent_read_budget(&page));
+                let page = read_page(&groups, &range, order, deadline).await?;
+                costly_rounds += usize::from(has_spent_read_budget(&page, order));
                 for (key, answer) in page.entries {
                     if bytes >= PAGE_BYTES {
                         return Ok(with_next(items));
@@ -259,7 +325,7 @@ impl ScanPlan {
                 if is_full || (costly_rounds >= COSTLY_ROUNDS_MAX && !items.is_empty()) {
                     return Ok(with_next(items));
                 }
-                range.start = next;
+                range.keep_from(next, order);
             }
         }))
     }
@@ -271,29 +337,58 @@ impl ScanPlan {
 async fn read_page(
     roots: &[Arc<dyn CallSink>],
     range: &KeyRange,
+    order: Order,
     deadline: Option<Duration>,
 ) -> Result<KeyPage> {
-    // Hashed keys may be in any region. Ordered keys begin in the region of the range's first key,
-    // whose whole span is then read.
-    let span_for = |layout| match layout {
-        Layout::Hash => Span::default(),
-        Layout::Range => Span::at(range.first().to_owned()),
-    };
     let mut repeats = 0;
     loop {
         let mut parts = Vec::new();
         for root in roots {
-            for part in Part::find(root, &span_for).await? {
-                parts.push(if part.layout == Layout::Range { part.widened() } else { part });
-            }
+            parts.extend(first_parts(root, range, order).await?);
         }
         confirm_together(&mut parts, deadline).await?;
-        match read_parts(&parts, range, deadline).await {
+        match read_parts(&parts, range, order, deadline).await {
             Ok(page) => return Ok(page),
             Err((part, error)) => part.recover(error, repeats).await?,
         }
         repeats += 1;
     }
+}
+
+/// Returns the parts in which a scan may find its first key. With hashing, that is all of them.
+/// Ordered keys begin in one region, which is then read to its end.
+async fn first_parts(
+    root: &Arc<dyn CallSink>,
+    range: &KeyRange,
+    order: Order,
+) -> Result<Vec<Part>> {
+    let first = range.first();
+    let end = range.upper_end();
+    let span_for = |layout| match layout {
+        Layout::Hash => Span::default(),
+        Layout::Range if order == Order::Ascending || end.as_deref() == Some(first) => {
+            Span::at(first.to_owned())
+        }
+        Layout::Range => Span { start: first.to_owned(), end: end.clone() },
+    };
+    let mut parts = Part::find(root, &span_for).await?;
+    Ok(match parts.pop_if(|part| part.layout == Layout::Range) {
+        Some(only) if order == Order::Ascending => vec![only.widened()],
+        Some(highest) => vec![highest],
+        None => parts,
+    })
+}
+
+/// Explains the error with which an earlier release of the framework answers a new kind of query.
+pub(super) fn blame_release(error: Error, kind_of_query: &str) -> Error {
+    if !matches!(error.code(), Code::InvalidArgument | Code::WrongProtocol) {
+        return error;
+    }
+    let message = format!(
+        "a node cannot read {kind_of_query}; repeat it when the caller and all nodes run the same \
+         release"
+    );
+    Error::new(Code::NotYet, message)
 }
 
 /// Has the leaders of many parts confirm this node's replicas, all at the same time. The parts are
@@ -347,15 +442,22 @@ pub(super) fn query_of<R>(part: &Part, query: EffectQuery, deadline: Option<Dura
 async fn read_parts<'a>(
     parts: &'a [Part],
     range: &KeyRange,
+    order: Order,
     deadline: Option<Duration>,
 ) -> Result<KeyPage, (&'a Part, Error)> {
     // If the share is too small, the merged page ends early, and the scan reads on from there.
     let limit = usual_share(range.limit, parts.len());
     let mut merged = KeyPage::default();
     for some_parts in parts.chunks(GROUPS_AT_ONCE) {
+        let mut wanted = KeyRange { limit, ..range.clone() };
         // Later keys can no longer get into the page, so the remaining parts need not send them.
-        let end = merged.next.clone().or_else(|| range.end.clone());
-        let query = EffectQuery::Scan(KeyRange { limit, end, ..range.clone() });
+        if let Some(next) = &merged.next {
+            wanted.keep_until(next.clone(), order);
+        }
+        let query = match order {
+            Order::Ascending => EffectQuery::Scan(wanted),
+            Order::Descending => EffectQuery::ScanDown(wanted),
+        };
         let calls = Vec::from_iter(
             some_parts
                 .iter()
@@ -363,25 +465,34 @@ async fn read_parts<'a>(
         );
         let mut pages = vec![merged];
         for (page, part) in join_all(calls.into_iter()).await.into_iter().zip(some_parts) {
-            let mut page = page.map_err(|error| (part, error))?;
+            let mut page = page.map_err(|error| match order {
+                Order::Ascending => (part, error),
+                Order::Descending => {
+                    (part, blame_release(error, "a descending scan, or its query"))
+                }
+            })?;
             if page.next.is_none() && part.layout == Layout::Range {
                 // The scan goes on in the next region.
-                page.next = part.span.end.clone().filter(|end| range.reaches(end));
+                let Span { start, end } = part.span.clone();
+                page.next = match order {
+                    Order::Ascending => end.filter(|end| range.reaches(end)),
+                    Order::Descending => (start.as_str() > range.first()).then_some(start),
+                };
             }
             pages.push(page);
         }
-        merged = KeyPage::merge(pages, range.limit);
-        cut_to_size(&mut merged);
+        merged = KeyPage::merge_in(order, pages, range.limit);
+        cut_to_size(&mut merged, order);
     }
     Ok(merged)
 }
 
 /// Bounds the memory of a merged page by dropping the entries that begin after `PAGE_BYTES`. The
 /// scan goes on at the first of them. The page's first entry always stays, however large it is.
-fn cut_to_size(page: &mut KeyPage) {
+fn cut_to_size(page: &mut KeyPage, order: Order) {
     let length = count_within(&page.entries, PAGE_BYTES);
     if let Some((first_dropped, _)) = page.entries.drain(length..).next() {
-        page.next = Some(first_dropped);
+        page.next = Some(next_at(&first_dropped, order));
     }
 }
 

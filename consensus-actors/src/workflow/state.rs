@@ -160,7 +160,7 @@ impl<W: Workflow> StateMachine for Run<W> {
         }
     }
 
-    fn add_index_values(&self, index: &str, values: &mut Values) {
+    fn add_index_values(&self, _: &str, index: &str, values: &mut Values) {
         let Some(record) = &self.record else { return };
         if index == BY_STATUS.name {
             values.add(&record.status());

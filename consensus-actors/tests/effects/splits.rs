@@ -96,6 +96,7 @@ async fn check(sharding: &str, is_remote: bool) {
                 _ => read_round(&mut events, cents..=cents, None).await,
             }
         }
+        assert!(bank.scan().descending().keys().await.unwrap().items.iter().rev().eq(KEYS));
         for earlier in 1..=cents {
             assert_eq!(pay(earlier).await, Ok((vec![earlier; KEYS.len()],)));
         }

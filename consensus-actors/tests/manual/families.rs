@@ -29,14 +29,15 @@ async fn host(node: Node) -> Result {
 }
 
 async fn list(bank: Family<Account>) -> Result {
-    let mut scan = bank.scan();
+    let mut cursor = None;
     loop {
-        let page = scan.prefix("eu/").limit(100).query(|account| account.balance()).await?;
+        let scan = bank.scan().prefix("eu/").limit(100).resume(cursor);
+        let page = scan.query(|account| account.balance()).await?;
         for (key, cents) in page.items {
             println!("{key} has {cents}");
         }
         let Some(last) = page.next else { break };
-        scan = bank.scan().after(last);
+        cursor = Some(last);
     }
     Ok(())
 }

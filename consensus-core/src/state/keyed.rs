@@ -126,6 +126,11 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         )
     }
 
+    fn state_keys_below(&self, end: Option<&str>) -> Box<dyn Iterator<Item = &str> + '_> {
+        let end = end.map_or(Bound::Unbounded, Bound::Excluded);
+        Box::new(self.states.range::<str, _>((Bound::Unbounded, end)).rev().map(|(key, _)| &**key))
+    }
+
     fn add_states(&mut self, other: &mut Self) {
         for (key, state) in std::mem::take(other).states {
             if const { has_indexes::<S>() } {
@@ -257,13 +262,13 @@ impl<S: StateMachine> IndexedStates for Keyed<S> {
     fn build_indexes(&self) -> Indexes {
         Indexes::build(S::INDEX_DEFINITIONS, &|visit| {
             for (key, state) in &self.states {
-                visit(key, &values_of(Some(state)));
+                visit(key, &values_of(key, Some(state)));
             }
         })
     }
 
     fn add_values(&self, key: &str, index: &str, values: &mut Values) {
-        values_of(self.states.get(key))(index, values);
+        values_of(key, self.states.get(key))(index, values);
     }
 }
 
@@ -273,10 +278,10 @@ const fn has_indexes<S: StateMachine>() -> bool {
 }
 
 /// Returns the function through which indexes read the values of a state.
-fn values_of<S: StateMachine>(state: Option<&S>) -> impl Fn(&str, &mut Values) {
+fn values_of<S: StateMachine>(key: &str, state: Option<&S>) -> impl Fn(&str, &mut Values) {
     move |index, values| {
         if let Some(state) = state {
-            state.add_index_values(index, values);
+            state.add_index_values(key, index, values);
         }
     }
 }
@@ -287,8 +292,8 @@ impl LazyIndexes {
         if const { has_indexes::<S>() }
             && let Some(indexes) = self.0.get_mut()
         {
-            indexes.begin_change(key, &values_of(old));
-            indexes.end_change(key, &values_of(new));
+            indexes.begin_change(key, &values_of(key, old));
+            indexes.end_change(key, &values_of(key, new));
         }
     }
 
@@ -304,10 +309,10 @@ impl LazyIndexes {
         if const { has_indexes::<S>() }
             && let Some(indexes) = self.0.get_mut()
         {
-            indexes.begin_change(key, &values_of((!is_new).then_some(&*state)));
+            indexes.begin_change(key, &values_of(key, (!is_new).then_some(&*state)));
             // A command that panics keeps the changes that it has made, so these are indexed too.
             let result = catch_unwind(AssertUnwindSafe(|| change(state)));
-            indexes.end_change(key, &values_of(Some(&*state)));
+            indexes.end_change(key, &values_of(key, Some(&*state)));
             return result.unwrap_or_else(|panic| resume_unwind(panic));
         }
         change(state)
@@ -315,7 +320,10 @@ impl LazyIndexes {
 }
 
 /// Reads the number of entries of a map in MessagePack.
-pub(crate) fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
+///
+/// # Errors
+/// [`StateError`] if no map begins here.
+pub fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
     fn read<const LENGTH: usize>(input: &mut impl Read) -> Result<[u8; LENGTH], StateError> {
         let mut bytes = [0; LENGTH];
         input.read_exact(&mut bytes).map_err(StateError::InvalidDataRead)?;

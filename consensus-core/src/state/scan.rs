@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::effects::{EXAMINED_MAX, PAGE_LIMIT};
+use super::{
+    effects::{EXAMINED_MAX, PAGE_LIMIT},
+    rows::Order,
+};
 
 /// The maximum number of keys in a page.
 pub const PAGE_KEYS_MAX: usize = PAGE_LIMIT.items;
@@ -13,6 +16,32 @@ pub const PAGE_KEYS_MAX: usize = PAGE_LIMIT.items;
 /// Returns the first text that sorts after `text`.
 pub fn successor(text: &str) -> String {
     format!("{text}\0")
+}
+
+/// Returns the first text that sorts after all texts with this prefix, if there is one.
+fn end_of_prefix(prefix: &str) -> Option<String> {
+    let mut end = prefix.trim_end_matches(char::MAX).to_owned();
+    let last = end.pop()?;
+    end.extend((last..=char::MAX).nth(1));
+    Some(end)
+}
+
+/// Returns the [`KeyPage::next`] of a page that ends just before `key`.
+#[doc(hidden)]
+pub fn next_at(key: &str, order: Order) -> String {
+    match order {
+        Order::Ascending => key.to_owned(),
+        Order::Descending => successor(key),
+    }
+}
+
+/// Returns the [`KeyPage::next`] of a page that ends with `key`.
+#[doc(hidden)]
+pub fn next_after(key: &str, order: Order) -> String {
+    match order {
+        Order::Ascending => successor(key),
+        Order::Descending => key.to_owned(),
+    }
 }
 
 /// Returns how many of `entries` begin within the first `bytes_max` bytes of a page. So the first
@@ -54,15 +83,19 @@ pub struct KeyRange {
 pub struct KeyPage {
     /// All keys of the range that come before `next`.
     pub entries: Vec<(String, Bytes)>,
-    /// The start of the rest, if there may be one.
+    /// The start of the rest, if there may be one. In descending order, it is the rest's end.
     pub next: Option<String>,
 }
 
 /// Returns whether a page seems to have ended because its group has read much from the disk. The
-/// group has not read the next key then, and names the successor of the last one.
+/// group has not read the next key then, and so ends the page with [`next_after`].
 #[doc(hidden)]
-pub fn has_spent_read_budget(page: &KeyPage) -> bool {
-    page.next.as_ref().is_some_and(|next| next.ends_with('\0'))
+pub fn has_spent_read_budget(page: &KeyPage, order: Order) -> bool {
+    let Some(next) = &page.next else { return false };
+    match order {
+        Order::Ascending => next.ends_with('\0'),
+        Order::Descending => page.entries.last().is_some_and(|(last, _)| last == next),
+    }
 }
 
 impl KeyRange {
@@ -78,13 +111,42 @@ impl KeyRange {
         key.starts_with(&self.prefix) && self.end.as_deref().is_none_or(|end| key < end)
     }
 
-    /// Builds one page of a scan from the sorted `keys`, which begin at the range's first key.
+    /// Returns the lowest key above the range, if there is one. It is never below the first key.
+    #[doc(hidden)]
+    pub fn upper_end(&self) -> Option<String> {
+        let end = self.end.clone().into_iter().chain(end_of_prefix(&self.prefix)).min()?;
+        Some(end.max(self.first().to_owned()))
+    }
+
+    /// Narrows the range to the keys that a scan lists before it reaches `next`.
+    #[doc(hidden)]
+    pub fn keep_until(&mut self, next: String, order: Order) {
+        match order {
+            Order::Ascending => self.keep_from(next, Order::Descending),
+            Order::Descending => self.keep_from(next, Order::Ascending),
+        }
+    }
+
+    /// Narrows the range to the keys that a scan lists from `next` on.
+    #[doc(hidden)]
+    pub fn keep_from(&mut self, next: String, order: Order) {
+        match order {
+            Order::Ascending if next > self.start => self.start = next,
+            Order::Descending if self.end.as_ref().is_none_or(|end| next < *end) => {
+                self.end = Some(next);
+            }
+            Order::Ascending | Order::Descending => {}
+        }
+    }
+
+    /// Builds one page of a scan from `keys`, which are in this order and begin within the range.
     /// `answer` returns the value to list with a key, or `None` to leave the key out.
     ///
     /// Entries, bytes, examined keys and reads from the disk are all limited, so that a query stays
     /// short even if it skips most keys. If a limit ends the page, the scan goes on at `next`.
     pub(crate) fn page<E>(
         &self,
+        order: Order,
         keys: &mut dyn Iterator<Item = impl AsRef<str>>,
         answer: &dyn Fn(&str) -> Option<Result<Bytes, E>>,
         is_budget_spent: &dyn Fn() -> bool,
@@ -92,23 +154,24 @@ impl KeyRange {
         let keys_max = self.limit.clamp(1, PAGE_KEYS_MAX);
         let mut page = KeyPage::default();
         let mut bytes = 0;
-        for (examined, key) in keys.take_while(|key| self.reaches(key.as_ref())).enumerate() {
+        let is_in_range = |key: &str| key >= self.first() && self.reaches(key);
+        for (examined, key) in keys.take_while(|key| is_in_range(key.as_ref())).enumerate() {
             let key = key.as_ref();
             if page.entries.len() >= keys_max || examined >= EXAMINED_MAX {
-                page.next = Some(key.to_owned());
+                page.next = Some(next_at(key, order));
                 break;
             }
             if let Some(answer) = answer(key).transpose()? {
                 bytes += key.len() + answer.len();
                 // The first entry may have any size, so that the scan always advances.
                 if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
-                    page.next = Some(key.to_owned());
+                    page.next = Some(next_at(key, order));
                     break;
                 }
                 page.entries.push((key.to_owned(), answer));
             }
             if is_budget_spent() {
-                page.next = Some(successor(key));
+                page.next = Some(next_after(key, order));
                 break;
             }
         }
@@ -121,15 +184,29 @@ impl KeyPage {
     /// keys. It ends where the first group stopped reading, so that the scan skips no key. Entries
     /// beyond the end are dropped, and are read again from the returned `next`.
     pub fn merge(pages: Vec<Self>, limit: usize) -> Self {
-        // From this key on, some group may have keys that its page lacks.
-        let first_unread = pages.iter().filter_map(|page| page.next.clone()).min();
+        Self::merge_in(Order::Ascending, pages, limit)
+    }
+
+    /// Does what [`merge`](Self::merge) does, for a scan in this order.
+    #[doc(hidden)]
+    pub fn merge_in(order: Order, pages: Vec<Self>, limit: usize) -> Self {
+        // From here on, some group may have keys that its page lacks.
+        let stops = pages.iter().filter_map(|page| page.next.clone());
+        let first_stop = if order == Order::Ascending { stops.min() } else { stops.max() };
         let mut sorted = BTreeMap::new();
         sorted.extend(pages.into_iter().flat_map(|page| page.entries));
-
-        let is_covered = |key: &String| first_unread.as_ref().is_none_or(|unread| key < unread);
-        let mut covered = sorted.into_iter().filter(|(key, _)| is_covered(key));
-        let entries = covered.by_ref().take(limit).collect();
-        let first_beyond_limit = covered.next().map(|(key, _)| key);
-        Self { entries, next: first_beyond_limit.or(first_unread) }
+        let mut entries = Vec::from_iter(sorted);
+        if order == Order::Descending {
+            entries.reverse();
+        }
+        if let Some(stop) = &first_stop {
+            entries.retain(|(key, _)| match order {
+                Order::Ascending => key < stop,
+                Order::Descending => key >= stop,
+            });
+        }
+        let first_beyond_limit = entries.get(limit).map(|(key, _)| next_at(key, order));
+        entries.truncate(limit);
+        Self { entries, next: first_beyond_limit.or(first_stop) }
     }
 }

@@ -243,10 +243,10 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     #[doc(hidden)]
     const INDEX_DEFINITIONS: &'static [Definition] = &[];
 
-    /// Adds the values that this state has in the index with this name.
+    /// Adds the values that this state has under `key` in the index with this name.
     #[doc(hidden)]
-    fn add_index_values(&self, index: &str, values: &mut Values) {
-        let _ = (index, values);
+    fn add_index_values(&self, key: &str, index: &str, values: &mut Values) {
+        let _ = (key, index, values);
     }
 
     /// Returns the states of a family, if it has indexes.
@@ -270,6 +270,13 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     #[doc(hidden)]
     fn state_keys(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
         let _ = first;
+        Box::new(std::iter::empty())
+    }
+
+    /// Returns the keys of a family below `end`, the highest first.
+    #[doc(hidden)]
+    fn state_keys_below(&self, end: Option<&str>) -> Box<dyn Iterator<Item = &str> + '_> {
+        let _ = end;
         Box::new(std::iter::empty())
     }
 

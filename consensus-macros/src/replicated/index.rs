@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{
-    Attribute, GenericArgument, ImplItemFn, Meta, PathArguments, ReturnType, Safety, Type,
+    Attribute, FnArg, GenericArgument, ImplItemFn, Meta, PathArguments, ReturnType, Safety, Type,
     ext::IdentExt, parse_quote, spanned::Spanned,
 };
 
@@ -50,7 +50,7 @@ impl<'a> Index<'a> {
         let Some(output) = output_of_plain_getter(function) else {
             errors.at_with_help(
                 &function.sig,
-                "an index takes only `&self`, and returns the values of this state",
+                "an index takes only `&self` and perhaps `key: &str`, and returns the values of this state",
                 "write `fn name(&self) -> T`, or return `Option<T>` or `Vec<T>`",
             );
             return None;
@@ -110,16 +110,21 @@ fn parse_version(mark: &Attribute, errors: &mut Errors) -> u32 {
     version
 }
 
-/// Returns `T` if the method has the form `fn name(&self) -> T`.
+/// Returns `T` if the method has the form `fn name(&self) -> T` or `fn name(&self, key: &str) -> T`.
 fn output_of_plain_getter(function: &ImplItemFn) -> Option<&Type> {
     let signature = &function.sig;
     let ReturnType::Type(_, output) = &signature.output else { return None };
-    let takes_only_self =
-        signature.inputs.len() == 1 && signature.inputs.first() == Some(&parse_quote!(&self));
+    let has_known_inputs = match Vec::from_iter(&signature.inputs)[..] {
+        [receiver] => *receiver == parse_quote!(&self),
+        [receiver, FnArg::Typed(key)] => {
+            *receiver == parse_quote!(&self) && *peel(&key.ty) == parse_quote!(&str)
+        }
+        _ => false,
+    };
     let is_plain = signature.asyncness.is_none()
         && signature.generics.params.is_empty()
         && !matches!(signature.safety, Safety::Unsafe(_));
-    (takes_only_self && is_plain).then_some(output)
+    (has_known_inputs && is_plain).then_some(output)
 }
 
 /// Returns the type of one value in a method's result, and how many the result has.
@@ -160,7 +165,8 @@ pub(crate) fn state_machine_items(context: &Context<'_>) -> Option<TokenStream> 
         let cfgs = ast::cfgs(index.function);
         let name = index.name();
         let method = &index.function.sig.ident;
-        let result = quote!(<#state>::#method(self));
+        let key = (index.function.sig.inputs.len() > 1).then(|| quote!(__key));
+        let result = quote!(<#state>::#method(self, #key));
         let all = if index.values_per_state == Count::One { quote!([#result]) } else { result };
         quote_spanned! {located(index.value.span())=>
             #(#cfgs)*
@@ -170,7 +176,12 @@ pub(crate) fn state_machine_items(context: &Context<'_>) -> Option<TokenStream> 
     Some(quote! {
         const INDEX_DEFINITIONS: &'static [#private::core::index::Definition] = &[#(#definitions),*];
 
-        fn add_index_values(&self, __index: &str, __values: &mut #private::core::index::Values) {
+        fn add_index_values(
+            &self,
+            __key: &str,
+            __index: &str,
+            __values: &mut #private::core::index::Values,
+        ) {
             match __index {
                 #(#arms)*
                 _ => {}

@@ -3,7 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use comfy_table::{Table, presets};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     http,
@@ -12,8 +12,9 @@ use super::{
     say, warn,
 };
 use crate::{
-    answers::{Interface, Problem, Reply, to_json},
+    answers::{Interface, Keys, Problem, Reply, to_json},
     base::error::{Code, Error, Result},
+    replicated::scan::check_deleted_prefix,
 };
 
 /// Calls a command or query. Returns exit code 0 with the reply, 1 if the call failed or was not
@@ -62,6 +63,9 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
 
 /// Deletes a state. The exit codes are those of [`call`].
 pub(super) fn delete(options: &options::Delete) -> Result<ExitCode> {
+    if let Some(prefix) = &options.prefix {
+        return delete_prefix(options, prefix);
+    }
     let path = match &options.key {
         Some(key) => http::path(&["v1", "groups", &options.group, "keys", key]),
         None => http::path(&["v1", "groups", &options.group, "state"]),
@@ -71,6 +75,42 @@ pub(super) fn delete(options: &options::Delete) -> Result<ExitCode> {
         output if status != 200 => return Ok(print_error(&body, output)),
         Output::Json => say(&body),
         Output::Table => say("deleted"),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Deletes the states with a prefix, or only counts them if that is not confirmed.
+fn delete_prefix(options: &options::Delete, prefix: &str) -> Result<ExitCode> {
+    check_deleted_prefix(prefix)?;
+    let node = options.target.address()?;
+    let path = http::path(&["v1", "groups", &options.group, "keys"]);
+    let request = if options.yes { http::delete } else { http::get_or_post };
+    let mut after = None;
+    let mut count = 0;
+    loop {
+        let parameters = http::parameters(&[("prefix", Some(prefix.to_owned())), ("after", after)]);
+        let answer = request(&node, &path, &parameters, &options.headers());
+        if options.yes && count > 0 && !matches!(answer, Ok((200, _))) {
+            warn(format_args!("deleted before the error: {count}; repeat the subcommand"));
+        }
+        let (status, body) = answer?;
+        if status != 200 {
+            return Ok(print_error(&body, options.target.output));
+        }
+        let Keys { keys, next, .. } = typed(&body)?;
+        count += keys.len();
+        after = next;
+        if after.is_none() {
+            break;
+        }
+    }
+    if !options.yes {
+        warn(format_args!("states with the prefix {prefix:?}: {count}; add --yes to delete them"));
+        return Ok(ExitCode::FAILURE);
+    }
+    match options.target.output {
+        Output::Json => say(json!({ "deleted": count })),
+        Output::Table => say(format_args!("deleted: {count}")),
     }
     Ok(ExitCode::SUCCESS)
 }

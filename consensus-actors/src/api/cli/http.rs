@@ -18,6 +18,8 @@ pub(super) const TIME_LIMIT: Duration = Duration::from_secs(15);
 /// The status with which a node of an earlier release refuses a form.
 pub(super) const WITHOUT_FORMS: u16 = 405;
 
+const ANSWER_BYTES_MAX: u64 = 256 << 20;
+
 /// A node's answer: its HTTP status and the JSON body.
 pub(super) type Answer = (u16, Value);
 
@@ -83,7 +85,7 @@ pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
 /// there is one.
 fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
     let status = response.status().as_u16();
-    let mut body: Value = response.body_mut().with_config().limit(256 << 20).read_json()?;
+    let mut body: Value = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_json()?;
     if let Some(Ok(cursor)) = response.headers().get("Event-Cursor").map(|header| header.to_str())
         && let Some(body) = body.as_object_mut()
     {
@@ -96,6 +98,30 @@ fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer,
         body.insert("token".to_owned(), token.into());
     }
     Ok((status, body))
+}
+
+/// Returns the status and the body of an answer, without converting its numbers.
+pub(super) fn read_text(
+    sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<(u16, String), ureq::Error> {
+    let mut response = sent?;
+    let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string()?;
+    Ok((response.status().as_u16(), text))
+}
+
+/// Returns whether the cause of an answer with this status usually goes away by itself.
+pub(super) fn is_passing(status: u16) -> bool {
+    matches!(status, 408 | 429 | 502..=504 | 507)
+}
+
+/// Returns the problem in the body of an answer. That of a proxy has only its status.
+pub(super) fn problem_of(status: u16, body: &str) -> Problem {
+    let of_node = serde_json::from_str(body).ok().filter(|problem: &Problem| problem.status != 0);
+    of_node.unwrap_or_else(|| Problem {
+        status,
+        detail: format!("the answer has the status {status}"),
+        ..Problem::default()
+    })
 }
 
 /// Sends a GET request to the node at `addr`.
@@ -153,11 +179,10 @@ fn answer_to_read(
     })?;
     let problem: Problem =
         if status >= 400 { typed(&body).unwrap_or_default() } else { Problem::default() };
-    let refusals = [Code::Unauthenticated, Code::Forbidden];
-    match refusals.into_iter().find(|code| problem.code == code.as_str()) {
-        Some(code) => Err(Error::new(code, problem.detail)),
-        None => Ok((status, body)),
+    if matches!(Code::of_text(&problem.code), Some(Code::Unauthenticated | Code::Forbidden)) {
+        return Err(problem.into());
     }
+    Ok((status, body))
 }
 
 /// Sends a DELETE request to the node at `addr`, with the arguments in the URL.

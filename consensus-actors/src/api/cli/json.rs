@@ -14,7 +14,7 @@ pub(super) fn typed<T: DeserializeOwned>(body: &Value) -> Result<T> {
     T::deserialize(body).map_err(|error| unknown_answer(&error))
 }
 
-fn unknown_answer(error: &serde_json::Error) -> Error {
+pub(super) fn unknown_answer(error: &serde_json::Error) -> Error {
     Error::new(
         Code::Unreachable,
         format!("the answer is not that of a node: {error}; check --addr"),

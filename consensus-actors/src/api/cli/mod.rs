@@ -12,13 +12,16 @@ mod dev;
 mod doctor;
 mod effects;
 mod endpoint;
+mod export;
 mod flags;
 mod http;
+mod import;
 mod json;
 mod keys;
 mod members;
 pub(crate) mod on_disk;
 mod options;
+mod progress;
 mod recover;
 #[cfg(test)]
 mod reference_tests;
@@ -86,6 +89,7 @@ fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) 
         Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
         Some(Verb::Dev(Dev { verb: Some(verb), base_port, .. })) => cut::run(&verb, base_port),
         Some(Verb::Dev(dev)) => dev::dev(application, &dev),
+        Some(Verb::Operator(OperatorVerb::Export(options))) => export::export(&options, Some(run)),
         Some(Verb::Operator(verb)) => operate(verb),
     };
     finish(done)
@@ -123,6 +127,8 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Call(call) => call::call(&call),
         OperatorVerb::Delete(options) => call::delete(&options),
         OperatorVerb::Scan(options) => scan::scan(*options),
+        OperatorVerb::Import(options) => import::import(&options),
+        OperatorVerb::Export(options) => export::export(&options, None),
         OperatorVerb::Events(options) => streams::events(options),
         OperatorVerb::Watch(options) => streams::watch(&options),
         OperatorVerb::Timers(verb) => effects::timers(verb),

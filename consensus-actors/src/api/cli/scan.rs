@@ -51,8 +51,8 @@ pub(super) struct Scan {
     /// With --index: lists only keys that begin with this text.
     #[arg(long, value_name = "TEXT", requires = "index")]
     key_prefix: Option<String>,
-    /// With --index: lists the highest values first.
-    #[arg(long, requires = "index")]
+    /// Lists the highest keys first, or with --index the highest values.
+    #[arg(long)]
     descending: bool,
     /// With --index: prints only the number of keys.
     #[arg(long, requires = "index", conflicts_with_all = ["query", "limit"])]

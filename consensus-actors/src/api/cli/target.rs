@@ -21,7 +21,20 @@ pub(super) const DEFAULT_ADDRESS: &str = "127.0.0.1:4701";
 impl Target {
     /// Returns the node to call: from the command line, the environment or the configuration file.
     pub(super) fn address(&self) -> Result<Endpoint> {
-        let given = self.addr.clone().or_else(|| std::env::var(ADDR.key.variable()).ok());
+        self.endpoint(self.given_address())
+    }
+
+    /// Returns the nodes to call, for a subcommand that takes a list with commas.
+    pub(super) fn addresses(&self) -> Result<Vec<Endpoint>> {
+        let Some(list) = self.given_address() else { return Ok(vec![self.endpoint(None)?]) };
+        list.split(',').map(|address| self.endpoint(Some(address.trim().to_owned()))).collect()
+    }
+
+    fn given_address(&self) -> Option<String> {
+        self.addr.clone().or_else(|| std::env::var(ADDR.key.variable()).ok())
+    }
+
+    fn endpoint(&self, given: Option<String>) -> Result<Endpoint> {
         let sources = Sources { file: self.configured.config.clone(), flags: Vec::new() };
         let layers = match sources.read() {
             Ok(layers) => layers,

@@ -284,8 +284,7 @@ impl Workflow {
     fn check_is_workflow(&self) -> Result {
         let (status, body) = http::get(&self.target.address()?, &self.path(&[]), &[])?;
         if status != 200 {
-            let Problem { detail, .. } = typed(&body)?;
-            return Err(Error::new(Code::UnknownGroup, detail));
+            return Err(typed::<Problem>(&body)?.into());
         }
         let Interface { queries, .. } = typed(&body)?;
         let is_workflow = queries.iter().any(|query| query.name == "encoded_ending");

@@ -16,7 +16,7 @@ use crate::{
         json,
     },
     group::{
-        hosted::{Group, Replied},
+        hosted::{Answer, Group, Replied},
         named_call::NamedCall,
     },
     net::access::{Intent, Reach},
@@ -38,7 +38,7 @@ pub(super) fn group(
 ) -> Result<Arc<Group>> {
     let Request { node, path: [group, ..], .. } = request;
     let group = node.catalog.group_of(group, state)?;
-    let intent = Intent { operation: name, is_command, reach: Reach::of_key(state) };
+    let intent = Intent::new(name, is_command, Reach::of_key(state));
     authorize(node, request.caller(), &group, &intent)?;
     // Groups with a log count their calls themselves.
     if group.is_eventual() {
@@ -67,7 +67,10 @@ pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpRe
     Ok(respond(replied, is_for_key))
 }
 
-fn json_arguments<'a>(body: &'a [u8], in_url: &[(String, String)]) -> Result<JsonArguments<'a>> {
+pub(super) fn json_arguments<'a>(
+    body: &'a [u8],
+    in_url: &[(String, String)],
+) -> Result<JsonArguments<'a>> {
     let malformed = |what: &str| {
         let message = format!("the body is not {what}; send an object of arguments: {{\"by\":1}}");
         Error::new(Code::MalformedBody, message)
@@ -85,14 +88,21 @@ fn json_arguments<'a>(body: &'a [u8], in_url: &[(String, String)]) -> Result<Jso
 
 pub(super) async fn delete(request: Request, is_for_key: bool) -> Result<HttpResponse> {
     let (state, _) = target(&request, is_for_key);
-    let http = &request.http;
-    let group = group(&request, state, "delete", true)?;
-    let key = header(http, "Idempotency-Key", Code::InvalidKey)?;
+    let key = header(&request.http, "Idempotency-Key", Code::InvalidKey)?;
+    Ok(respond(deletion(&request, state, key)?.await?, is_for_key))
+}
+
+/// Returns the delete of a state, if the caller may make it. Awaiting it sends it.
+pub(super) fn deletion(
+    request: &Request,
+    state: Option<&str>,
+    key: Option<&str>,
+) -> Result<Answer> {
+    let group = group(request, state, "delete", true)?;
     let arguments = Arguments::Text(Vec::new());
-    let eventual = levels::of_write(http)?;
+    let eventual = levels::of_write(&request.http)?;
     let call = NamedCall { state, name: "delete", arguments, eventual };
-    let replied = group.delete(call, key, deadline(http)?)?.await?;
-    Ok(respond(replied, is_for_key))
+    group.delete(call, key, deadline(&request.http)?)
 }
 
 pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResponse> {

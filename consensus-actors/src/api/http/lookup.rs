@@ -77,15 +77,21 @@ fn find_index<'a>(family: &str, indexes: &'a [IndexType], name: &str) -> Result<
     })
 }
 
+pub(super) fn read_order(text: &str) -> Result<Order> {
+    match text {
+        "ascending" => Ok(Order::Ascending),
+        "descending" => Ok(Order::Descending),
+        _ => Err(invalid("`order` must be ascending or descending".into())),
+    }
+}
+
 fn apply_parameter(plan: &mut LookupPlan, index: &IndexType, name: &str, text: String) -> Result {
-    match (name, &*text) {
-        ("key_prefix", _) => plan.request.key_prefix = text,
-        ("order", "ascending") => plan.request.order = Order::Ascending,
-        ("order", "descending") => plan.request.order = Order::Descending,
-        ("order", _) => return Err(invalid("`order` must be ascending or descending".into())),
-        ("after", _) => plan.cursor = Some(text),
+    match name {
+        "key_prefix" => plan.request.key_prefix = text,
+        "order" => plan.request.order = read_order(&text)?,
+        "after" => plan.cursor = Some(text),
         // The lookup refuses a limit of 0, with a message that names the valid ones.
-        ("limit", _) => plan.limit = text.parse().unwrap_or(0),
+        "limit" => plan.limit = text.parse().unwrap_or(0),
         _ => return apply_condition(plan, index, name, &text),
     }
     Ok(())

@@ -20,6 +20,7 @@ mod admin;
 mod auth;
 mod backup;
 mod bare_refusals;
+mod batch;
 mod calls;
 mod changes;
 mod connections;
@@ -29,6 +30,7 @@ mod decisions;
 mod dev;
 mod effects;
 mod encoding;
+mod export;
 mod levels;
 mod lookup;
 

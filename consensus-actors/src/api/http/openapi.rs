@@ -12,6 +12,7 @@ use super::{
     levels::SESSION_TOKEN,
     lookup,
     routes::{ROUTES, RouteInfo},
+    scan::has_argument_order,
 };
 use crate::{
     base::error::{Error, Result},
@@ -179,17 +180,21 @@ impl Document {
                 json!({ "description": "The result.", "content": content(JSON, schema) });
             self.add_with_form(&format!("{path}/{result}"), format!("{id}_{result}"), described);
         }
-        Listing { path, id, parameters }
+        Listing { path, id, parameters, is_lookup: true }
     }
 
     /// Adds the scan or the lookup that runs a query on each key. `call` describes that query for
     /// one key.
     fn add_scan(&mut self, listing: &Listing, query: &Operation, call: &Value) {
-        let mut parameters = listing.parameters.clone();
+        let mut of_listing = listing.parameters.clone();
+        if !listing.is_lookup && has_argument_order(query) {
+            of_listing.retain(|parameter| parameter["name"] != "order");
+        }
+        let mut parameters = of_listing.clone();
         let of_call = call["parameters"].as_array().into_iter().flatten();
         for mut argument in of_call.filter(|parameter| parameter["in"] == "query").cloned() {
             let name = argument["name"].as_str().unwrap_or_default();
-            if listing.parameters.iter().any(|taken| taken["name"] == name) {
+            if of_listing.iter().any(|taken| taken["name"] == name) {
                 argument["name"] = format!("arg.{name}").into();
             }
             parameters.push(argument);
@@ -274,12 +279,18 @@ struct Listing {
     id: String,
     /// The parameters that choose the keys.
     parameters: Vec<Value>,
+    is_lookup: bool,
 }
 
 impl Listing {
     fn of_scan(family: &str) -> Self {
         let parameters = RANGE_PARAMETERS.map(listing_parameter).into();
-        Self { path: format!("/v1/groups/{family}"), id: family.to_owned(), parameters }
+        Self {
+            path: format!("/v1/groups/{family}"),
+            id: family.to_owned(),
+            parameters,
+            is_lookup: false,
+        }
     }
 }
 
@@ -370,15 +381,17 @@ fn describe_route(route: &RouteInfo) -> Value {
     }
     let body = match route.name {
         "decide" => Some(json!({})),
+        "batch" => {
+            parameters.extend(
+                ["Consensus-Write", "Consensus-Deadline"].map(|name| parameter(name, "header")),
+            );
+            Some(list_of_calls(json!({ "call": text() }), &["key", "idempotency_key"]))
+        }
         "run_transaction" => {
             parameters.extend(
                 ["Idempotency-Key", "Consensus-Deadline"].map(|name| parameter(name, "header")),
             );
-            let mut call = object(json!({ "group": text(), "call": text() }));
-            call["properties"]["key"] = text();
-            call["properties"]["arguments"] =
-                json!({ "type": "object", "additionalProperties": true });
-            let mut body = object(json!({ "calls": { "type": "array", "items": call } }));
+            let mut body = list_of_calls(json!({ "group": text(), "call": text() }), &["key"]);
             for field in ["timeout", "scope", "transitional_scope"] {
                 body["properties"][field] = text();
             }
@@ -397,6 +410,16 @@ fn describe_route(route: &RouteInfo) -> Value {
         add_header(&mut described, "Consensus-Write");
     }
     if route.name.ends_with("_by_form") { with_form(described) } else { described }
+}
+
+/// Returns the schema of a body with calls. Each has arguments, and these further fields.
+fn list_of_calls(required: Value, optional_texts: &[&str]) -> Value {
+    let mut call = object(required);
+    call["properties"]["arguments"] = json!({ "type": "object", "additionalProperties": true });
+    for field in optional_texts {
+        call["properties"][field] = text();
+    }
+    object(json!({ "calls": { "type": "array", "items": call } }))
 }
 
 /// Moves the parameters of an operation from its URL to a form in its body.
@@ -421,8 +444,8 @@ fn with_form(mut operation: Value) -> Value {
 }
 
 /// How the names of the routes begin that take and return a session token.
-const SESSION_ROUTES: [&str; 6] =
-    ["count_keys", "delete_", "list_keys", "look_up", "run_transaction", "scan"];
+const SESSION_ROUTES: [&str; 7] =
+    ["batch", "count_keys", "delete_", "list_keys", "look_up", "run_transaction", "scan"];
 
 /// The routes that answer 202 while their work goes on.
 const SLOW_ROUTES: [&str; 10] = [
@@ -439,7 +462,7 @@ const SLOW_ROUTES: [&str; 10] = [
 ];
 
 /// The parameters with which a scan chooses its keys.
-const RANGE_PARAMETERS: [&str; 5] = ["prefix", "start", "after", "end", "limit"];
+const RANGE_PARAMETERS: [&str; 6] = ["prefix", "start", "after", "end", "order", "limit"];
 
 /// The characters that are escaped in the name of an operation.
 const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'_').remove(b'-');

@@ -63,6 +63,8 @@ routes! {
     /// Runs a query on one key of a family.
     query_for_key():
         GET "/v1/groups/{group}/keys/{key}/queries/{name}", Some(Read) => calls::query(FOR_KEY);
+    /// Applies up to 1,000 independent commands. With `dry_run`, only checks their arguments.
+    batch("dry_run"): POST "/v1/groups/{group}/batch", Some(Write) => batch::batch;
     /// Answers 200 while the process runs.
     livez(): GET "/livez", None => status::livez;
     /// Answers 200 while the node serves all its groups, or the given group or family.
@@ -130,18 +132,24 @@ routes! {
     delete_state(): DELETE "/v1/groups/{group}/state", Some(Write) => calls::delete(PLAIN);
     /// Deletes a state of a family.
     delete_key(): DELETE "/v1/groups/{group}/keys/{key}", Some(Write) => calls::delete(FOR_KEY);
+    /// Deletes up to 250 states with a prefix. Pass the answer's `next` as `after` for more.
+    delete_prefix("prefix", "after"): DELETE "/v1/groups/{group}/keys", Some(Write)
+        => scan::delete_prefix;
+    /// Returns a page of the states themselves. The parameters may also be a form in the body.
+    export("key", "prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/export",
+        Some(Operate) => export::export;
     /// Lists the keys of a family.
-    list_keys("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/keys",
+    list_keys("prefix", "start", "after", "end", "order", "limit"): GET "/v1/groups/{group}/keys",
         Some(Read) => scan::scan;
     /// Lists the keys of a family, and runs a query on each key's state.
-    scan("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/scan/{name}",
-        Some(Read) => scan::scan;
+    scan("prefix", "start", "after", "end", "order", "limit"):
+        GET "/v1/groups/{group}/scan/{name}", Some(Read) => scan::scan;
     /// Lists keys, with the parameters as a form in the body.
-    list_keys_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/keys",
-        Some(Read) => scan::scan;
+    list_keys_by_form("prefix", "start", "after", "end", "order", "limit"):
+        POST "/v1/groups/{group}/keys", Some(Read) => scan::scan;
     /// Lists keys and runs a query on each, with the parameters as a form in the body.
-    scan_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/scan/{name}",
-        Some(Read) => scan::scan;
+    scan_by_form("prefix", "start", "after", "end", "order", "limit"):
+        POST "/v1/groups/{group}/scan/{name}", Some(Read) => scan::scan;
     /// Lists keys by the values of an index.
     look_up_keys("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
         GET "/v1/groups/{group}/indexes/{index}/keys", Some(Read) => lookup::page;

@@ -85,7 +85,7 @@ pub(super) async fn order(request: Request, order: BulkOrder) -> Result<HttpResp
         BulkOrder::ReleaseHeld => "release",
         BulkOrder::RetryStuck => "retry",
     };
-    let intent = Intent { operation, is_command: true, reach: Reach::All };
+    let intent = Intent::command(operation, Reach::All);
     authorize(node, request.caller(), &*node.catalog.group_or_family(family)?, &intent)?;
     let page = runs.order_page(order, force, after).await?;
     let (keys, replies) = page.items.into_iter().map(|(key, reply)| (key, json!(reply))).unzip();

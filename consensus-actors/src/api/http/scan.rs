@@ -1,25 +1,28 @@
-//! Lists the keys of a family.
+//! Lists the keys of a family, and deletes those with a prefix.
 
-use std::ops::Bound;
+use std::{ops::Bound, sync::Arc};
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
+use consensus_core::{Operation, Outcome};
+use serde::Deserialize;
 
-use super::{Request, admin::roots, deadline, levels};
+use super::{Request, admin::roots, calls, deadline, levels, lookup, read_parameters};
 use crate::{
     answers::{self, Keys},
     base::{
         arguments::{Arguments, to_json},
         error::{Code, Error, Result},
+        runtime::try_join_all,
     },
     group::{
         calls::{encoding::operation, session::Past},
-        hosted::Group,
+        hosted::{Group, Replied},
         named_call::NamedCall,
     },
     net::access::{Intent, Reach},
-    node::access::authorization::authorize,
-    replicated::scan::{EncodedPage, ScanPlan},
+    node::{Shared, access::authorization::authorize},
+    replicated::scan::{DELETES_AT_ONCE, EncodedPage, ScanPlan, check_deleted_prefix},
 };
 
 /// The bytes before an operation for the empty key.
@@ -29,20 +32,71 @@ const EMPTY_KEY_BYTES: usize = 2;
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [family, query, _], .. } = &request;
     let has_query = !query.is_empty();
-    let groups = roots(node, family)?;
-    if !groups[0].kind.has_keys {
-        return Err(Error::new(
-            Code::InvalidArgument,
-            format!("{family:?} has a single state, and no keys; name a family"),
-        ));
-    }
+    let groups = roots_of_family(node, family)?;
     let session = levels::session(&request.http)?;
     let mut plan = ScanPlan::new(groups.iter().map(|group| session.attach(group.sink())).collect());
     plan.deadline = deadline(&request.http)?;
-    let arguments = apply_parameters(&request, has_query, &mut plan)?;
-    let reach = Reach::of_scan(&plan.range);
+    let mut arguments = apply_range(request.parameters()?, &mut plan);
+    let declared = groups[0].kind.state.interface.queries.iter().find(|known| known.name == query);
+    if !declared.is_some_and(has_argument_order) {
+        for (_, order) in arguments.extract_if(.., |(name, _)| name == "order") {
+            plan.order = lookup::read_order(&order)?;
+        }
+    }
+    if !has_query {
+        refuse_others(&arguments, "prefix, start, after, end, order and limit")?;
+    }
+    // The prefix `arg.` marks an argument whose name the range uses too, as in `arg.limit`.
+    for (name, _) in &mut arguments {
+        *name = name.strip_prefix("arg.").unwrap_or(name).to_owned();
+    }
+    let reach = Reach::of_scan(&plan.unread_range());
     plan.range.query = authorized_query(&request, &groups[0], reach, query, arguments)?;
     answer_with_page(plan.run().await?, has_query, &session)
+}
+
+fn roots_of_family(node: &Shared, name: &str) -> Result<Vec<Arc<Group>>> {
+    let groups = roots(node, name)?;
+    if !groups[0].kind.has_keys {
+        let message = format!("{name:?} has a single state, and no keys; name a family");
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    Ok(groups)
+}
+
+/// Deletes a page of the states with a prefix, and answers with their keys.
+pub(super) async fn delete_prefix(request: Request) -> Result<HttpResponse> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Parameters {
+        prefix: String,
+        after: Option<String>,
+    }
+    let Request { node, http, path: [family, ..], .. } = &request;
+    let Parameters { prefix, after } = read_parameters(http, "?prefix=TEXT&after=KEY")?;
+    check_deleted_prefix(&prefix)?;
+    let groups = roots_of_family(node, family)?;
+    let session = levels::session(http)?;
+    let mut plan = ScanPlan::new(groups.iter().map(|group| session.attach(group.sink())).collect());
+    plan.range.prefix = prefix;
+    plan.range.limit = DELETES_AT_ONCE;
+    plan.cursors.extend(after);
+    plan.deadline = deadline(http)?;
+    let listing = Intent::query("scan", Reach::of_scan(&plan.unread_range()));
+    authorize(node, request.caller(), &groups[0], &listing)?;
+    let page = plan.run().await?;
+
+    // No delete is sent before all of the page are authorized.
+    let mut deletes = Vec::new();
+    for (key, _) in &page.items {
+        deletes.push(calls::deletion(&request, Some(key), None)?);
+    }
+    // The others may have succeeded.
+    let partly_done = |error: Error| error.with_outcome(Outcome::Unknown);
+    for Replied { session: token, .. } in try_join_all(deletes).await.map_err(partly_done)? {
+        session.add_token(token);
+    }
+    answer_with_page(page, false, &session)
 }
 
 /// Checks that the caller may list the keys in `reach`, and may call the query `name` on them.
@@ -81,34 +135,32 @@ pub(super) fn answer_with_page(
     Ok(levels::ok_with_token(session.token()).json(answer))
 }
 
-/// Sets the range of a scan from the parameters, and returns the rest as arguments of the query.
-///
-/// The prefix `arg.` marks an argument whose name the range uses too, as in `arg.limit`.
-fn apply_parameters(
-    request: &Request,
-    has_query: bool,
+/// Returns whether the parameter `order` belongs to a query. Callers of earlier releases rely on that.
+pub(super) fn has_argument_order(query: &Operation) -> bool {
+    query.arguments.iter().any(|argument| argument.name == "order")
+}
+
+/// Sets the range of a scan from the parameters, and returns the other parameters.
+pub(super) fn apply_range(
+    parameters: Vec<(String, String)>,
     plan: &mut ScanPlan,
-) -> Result<Vec<(String, String)>> {
-    let mut arguments = Vec::new();
-    for (parameter, value) in request.parameters()? {
+) -> Vec<(String, String)> {
+    let mut others = Vec::new();
+    for (parameter, value) in parameters {
         match &*parameter {
             "prefix" => plan.range.prefix = value,
             "start" => plan.begin_at(Bound::Included(&value)),
-            "after" => plan.begin_at(Bound::Excluded(&value)),
+            "after" => plan.cursors.push(value),
             "end" => plan.range.end = Some(value),
             // The scan refuses a limit of 0, with a message that names the valid ones.
             "limit" => plan.range.limit = value.parse().unwrap_or(0),
-            _ if !has_query => {
-                let message = format!(
-                    "{parameter:?} is not a parameter; use prefix, start, after, end and limit"
-                );
-                return Err(Error::new(Code::InvalidArgument, message));
-            }
-            _ => {
-                let name = parameter.strip_prefix("arg.").unwrap_or(&parameter);
-                arguments.push((name.to_owned(), value));
-            }
+            _ => others.push((parameter, value)),
         }
     }
-    Ok(arguments)
+    others
+}
+
+pub(super) fn refuse_others(others: &[(String, String)], known: &str) -> Result {
+    let Some((parameter, _)) = others.first() else { return Ok(()) };
+    Err(Error::new(Code::InvalidArgument, format!("{parameter:?} is not a parameter; use {known}")))
 }

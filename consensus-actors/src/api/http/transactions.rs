@@ -177,7 +177,7 @@ fn plan_call(
     let group = node.catalog.group_of(&requested.group, state)?;
     let is_command =
         group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
-    let intent = Intent { operation: &requested.call, is_command, reach: Reach::of_key(state) };
+    let intent = Intent::new(&requested.call, is_command, Reach::of_key(state));
     authorize(node, caller, &group, &intent)?;
     Ok(PlannedCall::Group { ask: group.transaction_call(named)?, sink: group.sink() })
 }

@@ -284,7 +284,7 @@ impl<R, K> Call<R, K> {
         self.send_as(false)
     }
 
-    fn send_as(self, may_batch: bool) -> Result<oneshot::Receiver<Result<Answer>>> {
+    pub(crate) fn send_as(self, may_batch: bool) -> Result<oneshot::Receiver<Result<Answer>>> {
         let Self {
             sink, ask, options: CallOptions { mut eventual, deadline, consistency }, ..
         } = self;

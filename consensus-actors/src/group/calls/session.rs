@@ -43,6 +43,14 @@ impl Past {
         lock(&self.token).clone()
     }
 
+    /// Adds the token of an answer that has not come through [`Self::attach`].
+    pub(crate) fn add_token(&self, answered: Option<Arc<SessionToken>>) {
+        let answered = answered.unwrap_or_else(|| Arc::new(SessionToken::of_several_logs()));
+        let mut token = lock(&self.token);
+        let merged = token.as_ref().and_then(|present| present.merge(&answered));
+        *token = Some(merged.map_or(answered, Arc::new));
+    }
+
     /// Returns a receiver that makes the calls to `group` in this session.
     pub(crate) fn attach(self: &Arc<Self>, group: Arc<dyn CallSink>) -> Arc<dyn CallSink> {
         Arc::new(SessionSink { group, past: Arc::clone(self) })

@@ -134,18 +134,16 @@ impl Addressee {
 
     /// Splits the key from the operation that follows it.
     fn split_key(&self, operation: &Bytes) -> Result<(String, Bytes)> {
-        let is_scan = matches!(
-            EffectQuery::in_request(operation),
-            Some(EffectQuery::Scan(_) | EffectQuery::Lookup(_))
-        );
-        if !is_scan && consensus_core::replica::GroupCommand::is_encoded_in(operation) {
+        let has_no_key = EffectQuery::in_request(operation)
+            .is_some_and(|query| query.lists_keys() || query == EffectQuery::Export);
+        if !has_no_key && consensus_core::replica::GroupCommand::is_encoded_in(operation) {
             let message = format!(
                 "{:?} is eventually consistent, so it has no events, timers, messages or transactions",
                 self.name
             );
             return Err(Error::new(Code::WrongProtocol, message));
         }
-        if !self.has_keys || is_scan {
+        if !self.has_keys || has_no_key {
             return Ok((String::new(), operation.clone()));
         }
         let mut rest = operation.strip_prefix(&[0x92]).unwrap_or_default();

@@ -97,16 +97,26 @@ impl ScanRange<'_> {
 pub(crate) struct Intent<'a> {
     pub(crate) operation: &'a str,
     pub(crate) is_command: bool,
+    /// Whether it is the framework's `export`. A state may have an operation of that name too.
+    pub(crate) is_export: bool,
     pub(crate) reach: Reach<'a>,
 }
 
 impl<'a> Intent<'a> {
+    pub(crate) fn new(operation: &'a str, is_command: bool, reach: Reach<'a>) -> Self {
+        Self { operation, is_command, is_export: false, reach }
+    }
+
+    pub(crate) fn export(reach: Reach<'a>) -> Self {
+        Self { is_export: true, ..Self::query("export", reach) }
+    }
+
     pub(crate) fn command(operation: &'a str, reach: Reach<'a>) -> Self {
-        Self { operation, is_command: true, reach }
+        Self::new(operation, true, reach)
     }
 
     pub(crate) fn query(operation: &'a str, reach: Reach<'a>) -> Self {
-        Self { operation, is_command: false, reach }
+        Self::new(operation, false, reach)
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use consensus_core::client::Request;
+use consensus_core::{client::Request, replica::GroupCommand};
 
 use super::request_roles;
 use crate::{
@@ -67,15 +67,18 @@ pub(crate) fn authorize(
     group: &Group,
     intent: &Intent<'_>,
 ) -> Result {
-    let Intent { operation, is_command, .. } = *intent;
+    let Intent { operation, is_command, is_export, .. } = *intent;
     principal.require(match is_command {
         // These commands can give up a saga.
         true if group.kind.keeps_sagas => Role::Operate,
         true if group.kind.operator_commands.contains(&operation) => Role::Operate,
         true => Role::Write,
+        // A state may have fields that no query reveals.
+        false if is_export => Role::Operate,
         false => Role::Read,
     })?;
-    if group.kind.is_for_program_only(operation) && !KnownBug::ProgramOnlyIgnored.is_back() {
+    let is_program_only = group.kind.is_for_program_only(operation) && !is_export;
+    if is_program_only && !KnownBug::ProgramOnlyIgnored.is_back() {
         let message = format!(
             "{operation:?} of {:?} is `program_only`, so only the program itself may call it; use \
              one of the program's own routes",
@@ -150,7 +153,11 @@ pub(in crate::node) fn authorize_request(
         group.kind.is_program_only || !group.kind.program_only_operations.is_empty();
     let is_unrestrained =
         principal.role == Role::Operate && !has_program_only && lock(&node.security.rule).is_none();
-    if is_unrestrained {
+    let is_framework_query =
+        matches!(request, Request::Query { query, .. } if GroupCommand::is_encoded_in(query));
+    // These two protocols wrap their queries.
+    let may_be_export = is_framework_query || group.is_eventual() || group.protocol.is_byzantine();
+    if is_unrestrained && !may_be_export {
         return Ok(());
     }
     let operations = match group.is_eventual() {
@@ -163,6 +170,10 @@ pub(in crate::node) fn authorize_request(
     };
     match operations {
         Some(operations) => {
+            for Intent { reach, .. } in operations.iter().filter(|intent| intent.is_export) {
+                let caller = principal.label();
+                tracing::info!(target: "audit", ?caller, group = group.name, export = ?reach, "requested");
+            }
             operations.iter().try_for_each(|intent| authorize(node, principal, group, intent))
         }
         // An alias, the number of a variant or a command of the framework could run any method.

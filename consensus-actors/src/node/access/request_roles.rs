@@ -89,7 +89,12 @@ fn query_intents(
     query: &[u8],
     reach: Reach<'static>,
 ) -> Option<Vec<Intent<'static>>> {
-    let named = |query: &[u8], reach| Some(Intent::query(find(interface.queries, query)?, reach));
+    let named = |query: &[u8], reach| {
+        if EffectQuery::is_export(query) {
+            return Some(Intent::export(reach));
+        }
+        Some(Intent::query(find(interface.queries, query)?, reach))
+    };
     let listing = |query_for_each_key: Option<&[u8]>, reach: Reach<'static>| {
         let mut intents = vec![Intent::query("scan", reach.clone())];
         if let Some(query) = query_for_each_key {
@@ -102,7 +107,9 @@ fn query_intents(
         other => other,
     };
     match inner {
-        Some(EffectQuery::Scan(range)) => listing(range.query.as_deref(), Reach::of_scan(&range)),
+        Some(EffectQuery::Scan(range) | EffectQuery::ScanDown(range)) => {
+            listing(range.query.as_deref(), Reach::of_scan(&range))
+        }
         Some(EffectQuery::Lookup(lookup)) => {
             listing(lookup.query.as_deref(), Reach::of_lookup(&lookup))
         }
@@ -143,6 +150,20 @@ mod tests {
         assert!(is_operation(command.clone(), 0));
         assert!(!is_operation(command.clone(), 0x20));
         assert!(!is_operation(EffectCommand::Complete { revision: 1, command }.to_request(), 0));
+    }
+
+    // Goal: a remote client cannot pass an export off as an ordinary scan or query.
+    #[test]
+    fn export_is_recognized_in_each_form() {
+        let interface = Interface { commands: &[], queries: &[] };
+        let query = Some(EffectQuery::Export.to_request());
+        let range = consensus_core::scan::KeyRange { query, ..Default::default() };
+        for form in
+            [EffectQuery::Export, EffectQuery::Scan(range.clone()), EffectQuery::ScanDown(range)]
+        {
+            let intents = query_intents(interface, &form.to_request(), Reach::All).unwrap();
+            assert!(intents.iter().any(|intent| intent.is_export), "{form:?}");
+        }
     }
 
     // Goal: a command cannot hide from the application's rule. Method: its other encodings.

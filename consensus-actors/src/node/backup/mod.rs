@@ -8,6 +8,7 @@
 //!   seed, and its log begins after the seed's first index (`node/seed/first_state.rs`).
 
 pub(crate) mod copies;
+pub(crate) mod export;
 pub(crate) mod peers;
 pub(crate) mod recover;
 pub(crate) mod restore;

@@ -32,14 +32,14 @@ pub(crate) struct StateInfo {
 }
 
 impl Contents {
-    fn begin(parts: &mut Reader<impl Read>) -> io::Result<Self> {
+    pub(super) fn begin(parts: &mut Reader<impl Read>) -> io::Result<Self> {
         let Part::Header(header) = parts.peek()? else { return Err(damaged("it has no header")) };
         Ok(Self { header: header.clone(), ..Self::default() })
     }
 
     /// Adds a part to the totals, which `check_complete` verifies and the operator is shown.
     /// Refuses parts that belong only in a seed, or that the reader never returns.
-    fn count(&mut self, part: &Part) -> io::Result<()> {
+    pub(super) fn count(&mut self, part: &Part) -> io::Result<()> {
         match part {
             Part::Header(_) => {}
             Part::Group { name, index, bytes } => {
@@ -59,7 +59,7 @@ impl Contents {
         Ok(())
     }
 
-    fn check_complete(&self) -> io::Result<()> {
+    pub(super) fn check_complete(&self) -> io::Result<()> {
         let announced = self.states.iter().map(|state| state.bytes).fold(0, u64::saturating_add);
         if self.states.len() != self.header.groups || self.bytes != announced {
             return Err(damaged("a group is incomplete"));

@@ -7,7 +7,10 @@ use consensus_core::Keyed;
 use super::{family_size::found_family, group::Hosting, group_config::check_storage};
 use crate::{
     base::error::{Code, Error, Result},
-    config::sharding::{Sharding, group_name},
+    config::{
+        choices::Storage,
+        sharding::{Sharding, group_name},
+    },
     group::hosted::Group,
     node::{
         Node,
@@ -30,6 +33,7 @@ pub struct HostingFamily<S: KeyedState> {
     name: String,
     groups: Option<u64>,
     sharding: Option<Sharding>,
+    storage: Option<Storage>,
     configure: Option<Configure<S>>,
     state: PhantomData<fn() -> S>,
 }
@@ -68,6 +72,7 @@ impl Node {
             name: name.into(),
             groups: None,
             sharding: None,
+            storage: None,
             configure: None,
             state: PhantomData,
         }
@@ -92,6 +97,12 @@ impl<S: KeyedState> HostingFamily<S> {
         self
     }
 
+    /// Sets where this node keeps the states. Overrides flags, environment and file.
+    pub fn storage(mut self, storage: Storage) -> Self {
+        self.storage = Some(storage);
+        self
+    }
+
     /// Configures each group of the family: `.each(|group| group.snapshot_every(1_000))`.
     pub fn each(
         mut self,
@@ -113,11 +124,17 @@ impl<S: KeyedState> IntoFuture for HostingFamily<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { node, name, groups, sharding, configure, .. } = self;
+        let Self { node, name, groups, sharding, storage, configure, .. } = self;
         let host = node.clone();
-        let plan = move |name: String| match &configure {
-            Some(configure) => configure(host.host(name)).plan,
-            None => host.host::<Keyed<S>>(name).plan,
+        let plan = move |name: String| {
+            let mut group = host.host::<Keyed<S>>(name);
+            if let Some(storage) = storage {
+                group = group.storage(storage);
+            }
+            if let Some(configure) = &configure {
+                group = configure(group);
+            }
+            group.plan
         };
         let hosted = host_family(node, name, groups, sharding, Box::new(plan));
         Box::pin(async {
@@ -142,6 +159,7 @@ fn host_family(
     Box::pin(async move {
         let _hosting = node.shared.catalog.begin_hosting();
         let whole = plan(name.clone());
+        node.shared.catalog.stop_if_wanted(&name, whole.kind).await;
         let protocol = whole.chosen_protocol()?;
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
         protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;

@@ -175,6 +175,7 @@ impl HostingPlan {
                 return Err(Error::new(Code::Config, message));
             }
             let layers = layers?;
+            shared.catalog.stop_if_wanted(&name, kind).await;
             let _hosting = shared.catalog.begin_hosting();
             changed_settings::adopt(&shared, &name, &layers).await?;
             let host = Host {

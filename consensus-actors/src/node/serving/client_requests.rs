@@ -81,7 +81,7 @@ fn intent_of(group: &Group, encoded: &[u8], is_command: bool) -> Result<Intent<'
     let interface = group.kind.state.interface;
     let known = if is_command { interface.commands } else { interface.queries };
     let operation = request_roles::find(known, encoded).ok_or_else(unknown)?;
-    Ok(Intent { operation, is_command, reach: request_roles::reach_of(encoded) })
+    Ok(Intent::new(operation, is_command, request_roles::reach_of(encoded)))
 }
 
 /// Checks that a caller may follow a topic. Returns what a reader on this node must read for it.

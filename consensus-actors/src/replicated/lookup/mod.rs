@@ -84,6 +84,11 @@ impl<S: KeyedState, V> Lookup<S, V> {
         self.change(|plan| plan.cursor = Some(cursor.into()))
     }
 
+    /// Continues [`after`](Self::after) the [`next`](Page::next) of a page, or lists the first page.
+    pub fn resume(self, cursor: Option<String>) -> Self {
+        self.change(|plan| plan.cursor = cursor)
+    }
+
     /// Sets the largest number of keys in a page, 1 to 1,000. Default: 1,000.
     pub fn limit(self, keys: usize) -> Self {
         self.change(|plan| plan.limit = keys)

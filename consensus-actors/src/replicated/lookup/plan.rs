@@ -24,8 +24,8 @@ use crate::{
     },
     group::calls::{pending_call::CallSink, router::Part},
     replicated::scan::{
-        EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, check_limit, confirm_together, query_of,
-        run_admitted, usual_share,
+        EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, blame_release, check_limit,
+        confirm_together, query_of, run_admitted, usual_share,
     },
 };
 
@@ -251,16 +251,10 @@ async fn ask(
             Ok(LookupAnswer::Page(page)) => return Ok(page),
             Ok(LookupAnswer::Await(transactions)) => request.awaited = Some(transactions),
             Ok(LookupAnswer::Refused(refusal)) => break refusal,
-            // This is how a node answers whose framework has no indexes, or that lacks the query.
-            Err(error) if matches!(error.code(), Code::InvalidArgument | Code::WrongProtocol) => {
-                let message = format!(
-                    "a node cannot read the lookup in the index `{}`, or its query; repeat it when \
-                     the caller and all nodes run the same release",
-                    request.index
-                );
-                return Err((part, Error::new(Code::NotYet, message)));
+            Err(error) => {
+                let lookup = format!("the lookup in the index `{}`, or its query", request.index);
+                return Err((part, blame_release(error, &lookup)));
             }
-            Err(error) => return Err((part, error)),
         }
     };
     let code = match refusal {

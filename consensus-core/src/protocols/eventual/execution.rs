@@ -22,6 +22,7 @@ use crate::{
         dot::{Dot, Writer},
         effects::EffectQuery,
         replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
+        rows::Order,
         state_machine::Cx,
     },
 };
@@ -122,7 +123,8 @@ impl Replica {
     fn run_query(&mut self, mut call: Call, out: &mut Vec<Effect>) {
         let Action::Query(query) = &call.request.action else { return };
         let (answer, basis) = match EffectQuery::in_request(query) {
-            Some(EffectQuery::Scan(range)) => self.scan(&range),
+            Some(EffectQuery::Scan(range)) => self.scan(&range, Order::Ascending),
+            Some(EffectQuery::ScanDown(range)) => self.scan(&range, Order::Descending),
             Some(EffectQuery::Lookup(lookup)) => (self.look_up(&lookup), self.basis_of_lookup()),
             Some(_) | None => {
                 let (record, durable_at) = self.store.record_with_token(&call.key);

@@ -23,8 +23,8 @@ impl Replica {
         let Some(Ok(key)) = stored_key.strip_prefix(&[STATE]).map(str::from_utf8) else { return };
         let old = self.store.record(stored_key);
         let machine = self.config.machine;
-        self.indexes.begin_change(key, &machine.index_source(&old));
-        self.indexes.end_change(key, &machine.index_source(new));
+        self.indexes.begin_change(key, &machine.index_source(key, &old));
+        self.indexes.end_change(key, &machine.index_source(key, new));
     }
 
     /// Returns the encoded answer to a lookup.
@@ -35,7 +35,9 @@ impl Replica {
             is_budget_spent: &|| false,
             lookup,
             is_covered: &|key| key.starts_with(&lookup.key_prefix),
-            add_values: &|key, index, values| machine.index_source(&record(key))(index, values),
+            add_values: &|key, index, values| {
+                machine.index_source(key, &record(key))(index, values)
+            },
             answer: &|key, query| machine.answer(&record(key), query),
             bugs: Bugs::default(),
         };

@@ -21,6 +21,6 @@ pub fn check_eventual_indexes(replica: &Replica, checks: Checks) -> Checked {
     let keys = Vec::from_iter(names.filter_map(|name| str::from_utf8(name).ok()));
     indexes.check_entries(&keys, &|key, index, values| {
         let record = store.record(&stored_key(key));
-        config.machine.index_source(&record)(index, values);
+        config.machine.index_source(key, &record)(index, values);
     })
 }

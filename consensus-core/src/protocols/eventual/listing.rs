@@ -1,6 +1,6 @@
 //! Queries that read many keys: scans, and lookups in an index.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, ops::Bound};
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ use super::{
 use crate::{
     base::codec::to_compact,
     contract::process::Token,
-    state::{dot::Context, effects::EffectQuery, scan::KeyRange},
+    state::{dot::Context, effects::EffectQuery, rows::Order, scan::KeyRange},
 };
 
 /// What a query has read.
@@ -30,16 +30,13 @@ pub(super) struct Basis {
 impl Call {
     pub(super) fn reads_many_keys(&self) -> bool {
         let Action::Query(query) = &self.request.action else { return false };
-        matches!(
-            EffectQuery::in_request(query),
-            Some(EffectQuery::Scan(_) | EffectQuery::Lookup(_))
-        )
+        EffectQuery::in_request(query).is_some_and(|query| query.lists_keys())
     }
 }
 
 impl Replica {
     /// Lists the keys for which this replica has data.
-    pub(super) fn scan(&self, range: &KeyRange) -> (Result<Bytes, Failure>, Basis) {
+    pub(super) fn scan(&self, range: &KeyRange, order: Order) -> (Result<Bytes, Failure>, Basis) {
         let bugs = self.config.bugs;
         let basis = RefCell::new(Basis::default());
         let answer = |name: &str| {
@@ -62,10 +59,17 @@ impl Replica {
                 None => Ok(Bytes::new()),
             })
         };
-        let keys = self.store.states.range(key_of(STATE, range.first().as_bytes())..);
+        let first = Bound::Included(key_of(STATE, range.first().as_bytes()));
+        let end = range.upper_end().map(|end| key_of(STATE, end.as_bytes()));
+        let mut stored =
+            self.store.states.range((first, end.map_or(Bound::Unbounded, Bound::Excluded)));
+        let keys = std::iter::from_fn(|| match order {
+            Order::Ascending => stored.next(),
+            Order::Descending => stored.next_back(),
+        });
         // The first byte of a stored key is its kind.
         let mut names = keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok());
-        let page = range.page(&mut names, &answer, &|| false);
+        let page = range.page(order, &mut names, &answer, &|| false);
         (page.map(|page| to_compact(&page)), basis.into_inner())
     }
 

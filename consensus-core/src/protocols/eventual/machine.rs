@@ -15,18 +15,22 @@ use super::{
     record::{Item, Record},
 };
 use crate::{
-    base::msgpack::{COMMAND_DEPTH_MAX, is_deeper, read_value},
+    base::{
+        codec::to_compact,
+        msgpack::{COMMAND_DEPTH_MAX, is_deeper, read_value},
+    },
     state::{
+        effects::EffectQuery,
         index::{Definition, Values},
-        replica::{Rejection, encode_reply},
+        replica::{Rejection, encode_reply, export::ExportedState},
         state_machine::{Cx, StateMachine, operation_name},
     },
 };
 
 type Reply = Result<Bytes, Failure>;
 
-/// A decoded state. It takes the name of an index, and adds its values in that index.
-type IndexSource = Box<dyn Fn(&str, &mut Values)>;
+/// A decoded state. It takes its key and the name of an index, and adds its values in that index.
+type IndexSource = Box<dyn Fn(&str, &str, &mut Values)>;
 
 /// A state machine whose fields can be merged, without its type.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +40,7 @@ pub struct Machine {
     pub(crate) state: fn(&Record) -> Reply,
     try_load: fn(&FieldReader<'_>) -> Result<(), Failure>,
     pub(super) version: u32,
+    form: u32,
     pub(super) indexes: &'static [Definition],
     load_for_indexes: fn(&Record) -> Option<IndexSource>,
 }
@@ -49,10 +54,11 @@ impl Machine {
             state: |record| encode(&load::<S>(record)?),
             try_load: |reader| Ok(S::load(reader).map(drop)?),
             version: S::VERSION,
+            form: S::FORM,
             indexes: S::INDEX_DEFINITIONS,
             load_for_indexes: |record| {
                 let state = load::<S>(record).ok()?;
-                Some(Box::new(move |index, values| state.add_index_values(index, values)))
+                Some(Box::new(move |key, index, values| state.add_index_values(key, index, values)))
             },
         }
     }
@@ -65,14 +71,14 @@ impl Machine {
 
     /// Returns a function that adds the values of a record's state in an index. A deleted state has
     /// none. The state is decoded in the first call, where the indexes catch a panic.
-    pub(super) fn index_source(self, record: &Record) -> impl Fn(&str, &mut Values) {
+    pub(super) fn index_source(self, key: &str, record: &Record) -> impl Fn(&str, &mut Values) {
         let state = LazyCell::new(move || (self.load_for_indexes)(record));
         move |index, values| {
             if !record.items.values().any(Item::is_live) {
                 return;
             }
             match &*state {
-                Some(add_values) => add_values(index, values),
+                Some(add_values) => add_values(key, index, values),
                 None => values.fail("its state cannot be read".to_owned()),
             }
         }
@@ -85,7 +91,18 @@ impl Machine {
         catch_unwind(load).unwrap_or(Err(Failure::Panicked))
     }
 
+    pub(super) fn export(&self, record: &Record) -> ExportedState {
+        let encode = AssertUnwindSafe(|| (self.state)(record));
+        match catch_unwind(encode).unwrap_or(Err(Failure::Panicked)) {
+            Ok(state) => ExportedState::Encoded { form: self.form, state },
+            Err(failure) => ExportedState::Failed(failure.to_string()),
+        }
+    }
+
     pub(super) fn answer(&self, record: &Record, query: &[u8]) -> Reply {
+        if EffectQuery::is_export(query) {
+            return Ok(to_compact(&self.export(record)));
+        }
         let answer = AssertUnwindSafe(|| (self.answer)(record, query));
         catch_unwind(answer).unwrap_or(Err(Failure::Panicked))
     }

@@ -1,16 +1,23 @@
 //! The state of the small log beside the data: the view, and the rounds.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::view::View;
+use super::{
+    machine::Machine,
+    record::{Item, Record},
+    store::STATE,
+    view::View,
+};
 use crate::{
-    base::interface::Interface,
+    base::{codec::DecodeError, interface::Interface},
     contract::membership::voters::NodeId,
     state::{
         dot::{ClosedWriters, Context, VersionVector, Writer},
+        replica::export::ExportedState,
+        rows::key_text,
         state_machine::{Cx, StateMachine},
     },
 };
@@ -103,6 +110,26 @@ impl Metadata {
     pub fn with_first_voters(mut self, voters: &BTreeSet<NodeId>) -> Self {
         self.view.get_or_insert_with(|| View::first(voters));
         self
+    }
+
+    /// Returns the keys and states in the copy that a backup has, without the deleted ones.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if a record is damaged.
+    #[doc(hidden)]
+    pub fn export(&self, machine: Machine) -> Result<Vec<(String, ExportedState)>, DecodeError> {
+        // Soon after a restore, the records of that restore are here too.
+        let mut records = BTreeMap::<&[u8], Record>::new();
+        for (key, record) in &self.seed {
+            if let Some(name) = key.strip_prefix(&[STATE]) {
+                records
+                    .entry(name)
+                    .or_default()
+                    .merge(Record::decode(record)?, &self.rounds.closed);
+            }
+        }
+        records.retain(|_, record| record.items.values().any(Item::is_live));
+        Ok(records.iter().map(|(name, record)| (key_text(name), machine.export(record))).collect())
     }
 
     /// Applies a command.

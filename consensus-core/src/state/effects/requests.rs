@@ -144,10 +144,29 @@ pub enum EffectQuery {
     /// Answers with a [`LookupAnswer`](crate::index::LookupAnswer).
     #[doc(hidden)]
     Lookup(Box<Lookup>),
+    /// Does what [`Self::Scan`] does, from the highest key down.
+    #[doc(hidden)]
+    ScanDown(KeyRange),
+    /// Answers with the state itself, as an [`ExportedState`](crate::internal::ExportedState). A
+    /// family takes it as the query of a scan.
+    #[doc(hidden)]
+    Export,
 }
 
 impl EffectQuery {
     const TAG: u8 = 32;
+
+    /// Returns whether it is a scan or a lookup.
+    #[doc(hidden)]
+    pub fn lists_keys(&self) -> bool {
+        matches!(self, Self::Scan(_) | Self::ScanDown(_) | Self::Lookup(_))
+    }
+
+    /// Returns whether an encoded query is [`Self::Export`].
+    #[doc(hidden)]
+    pub fn is_export(query: &[u8]) -> bool {
+        Self::in_request(query) == Some(Self::Export)
+    }
 
     /// Returns the query for the keys of a span.
     #[doc(hidden)]

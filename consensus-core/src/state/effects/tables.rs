@@ -395,6 +395,19 @@ impl Tables {
         self.timers.finish_loading();
         Ok(prepared)
     }
+
+    /// Reads past the tables in a snapshot, and returns the number of messages in the outbox.
+    pub(crate) fn count_messages(input: &mut dyn Read) -> Result<u64, RestoreError> {
+        let mut input = Self::section(input)?;
+        let mut buffer = Vec::new();
+        let _numbers = read_block(&mut input, &mut buffer)?;
+        let mut messages = 0;
+        while input.limit() > 0 {
+            let item = Item::read(read_block(&mut input, &mut buffer)?)?;
+            messages += u64::from(matches!(item.kind(), Kind::Message | Kind::SinkMessage));
+        }
+        Ok(messages)
+    }
 }
 
 /// Reads one block of a snapshot: a length, and then so many bytes, which replace the contents of

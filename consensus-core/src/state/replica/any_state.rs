@@ -174,6 +174,13 @@ pub trait AnyState: Any + Send {
     /// Returns the keys of a family in memory from `first` on.
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
 
+    /// Returns the keys of a family in memory below `end`, the highest first.
+    #[doc(hidden)]
+    fn keys_below(&self, end: Option<&str>) -> Box<dyn Iterator<Item = &str> + '_> {
+        let _ = end;
+        Box::new(std::iter::empty())
+    }
+
     /// Returns the states of a family, if it has indexes.
     #[doc(hidden)]
     fn as_indexed(&self) -> Option<&dyn IndexedStates> {
@@ -321,6 +328,10 @@ impl<S: StateMachine> AnyState for S {
 
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
         self.state_keys(first)
+    }
+
+    fn keys_below(&self, end: Option<&str>) -> Box<dyn Iterator<Item = &str> + '_> {
+        self.state_keys_below(end)
     }
 
     fn as_indexed(&self) -> Option<&dyn IndexedStates> {

@@ -9,7 +9,8 @@ use crate::{
     state::{
         effects::{EffectQuery, Item, PAGE_LIMIT, Table},
         keyed::with_key,
-        scan::{KeyPage, KeyRange},
+        rows::Order,
+        scan::{KeyPage, KeyRange, next_at},
         spans::{Layout, Span},
     },
 };
@@ -36,7 +37,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn answer_effect_query(&self, query: EffectQuery, span: &Span) -> Reply {
         let tables = &self.effects;
         Ok(match query {
-            EffectQuery::Scan(range) => to_compact(&self.scan(&range, span)?),
+            EffectQuery::Scan(range) => to_compact(&self.scan(range, Order::Ascending, span)?),
+            EffectQuery::ScanDown(range) => {
+                to_compact(&self.scan(range, Order::Descending, span)?)
+            }
+            EffectQuery::Export if self.state_type.is_family => return Err(Rejection::Malformed),
+            EffectQuery::Export if self.has_locks() => return Err(Rejection::Locked),
+            EffectQuery::Export => self.export_state(None),
             EffectQuery::Lookup(lookup) => to_compact(&self.look_up(&lookup, span)?),
             EffectQuery::Events { key, start } => {
                 match &key {
@@ -48,13 +55,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // The caller of a split family asks each region for its own part of the keys.
             EffectQuery::Within(span, query) => {
                 let query = EffectQuery::in_request(&query).ok_or(Rejection::Malformed)?;
-                let takes_span = matches!(
-                    query,
-                    EffectQuery::Scan(_)
-                        | EffectQuery::Lookup(_)
-                        | EffectQuery::Events { key: None, .. }
-                        | EffectQuery::FormerBounds
-                );
+                let takes_span = query.lists_keys()
+                    || matches!(
+                        query,
+                        EffectQuery::Events { key: None, .. } | EffectQuery::FormerBounds
+                    );
                 if !takes_span {
                     return Err(Rejection::Malformed);
                 }
@@ -120,22 +125,23 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// A page ends before a locked key, which a committed transaction may have created or deleted.
     /// The next page waits for that lock alone, so a scan goes on among many transactions.
-    fn scan(&self, range: &KeyRange, span: &Span) -> Result<KeyPage, Rejection> {
+    fn scan(&self, mut range: KeyRange, order: Order, span: &Span) -> Result<KeyPage, Rejection> {
         self.check_span(span, false)?;
-        let mut range = range.clone();
         if self.layout() == Layout::Range {
             // Positions are keys here, so the span narrows the range. An end of `None` is open.
             range.start = range.start.max(span.start.clone());
             range.end = range.end.into_iter().chain(span.end.clone()).min();
         }
-        let locked = self.transactions.first_locked(range.first()).filter(|key| range.reaches(key));
-        if locked == Some(range.first()) {
-            return Err(Rejection::Locked);
+        let stop = self.stop_at_lock(&range, order)?;
+        if let Some(stop) = &stop {
+            range.keep_until(stop.clone(), order);
         }
         let is_budget_spent = self.read_budget();
-        let mut keys = self
-            .state_keys(range.first())
-            .take_while(|key| locked.is_none_or(|locked| **key < *locked));
+        let mut keys = match order {
+            Order::Ascending => self.state_keys(range.first()),
+            Order::Descending => self.state_keys_below(range.upper_end().as_deref()),
+        };
+        let is_export = range.query.as_deref().is_some_and(EffectQuery::is_export);
         let answer = |key: &str| {
             // With the hash layout, keys outside the span lie among the others, and are skipped.
             let is_in_span = span.is_all() || self.layout().is_in(key.as_bytes(), span);
@@ -143,11 +149,35 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return None;
             }
             Some(match &range.query {
+                Some(_) if is_export => Ok(self.export_state(Some(key))),
                 Some(query) => self.query(&with_key(key, query)),
                 None => Ok(Bytes::new()),
             })
         };
-        let page = range.page(&mut keys, &answer, &is_budget_spent)?;
-        Ok(KeyPage { next: page.next.or_else(|| locked.map(str::to_owned)), ..page })
+        let page = range.page(order, &mut keys, &answer, &is_budget_spent)?;
+        Ok(KeyPage { next: page.next.or(stop), ..page })
+    }
+
+    /// Returns the `next` of a page that reaches the first locked key of a scan, if there is one.
+    /// Refuses a scan that begins at that key.
+    fn stop_at_lock(&self, range: &KeyRange, order: Order) -> Result<Option<String>, Rejection> {
+        let locks = self.lock_table();
+        let (beginning, locked) = match order {
+            Order::Ascending => {
+                (Some(range.first().to_owned()), self.transactions.first_locked(range.first()))
+            }
+            Order::Descending if locks.is_wholly_locked() => return Err(Rejection::Locked),
+            Order::Descending => {
+                let end = range.upper_end();
+                let locked = locks.last_below(end.as_deref());
+                (end, locked)
+            }
+        };
+        let locked = locked.filter(|key| *key >= range.first() && range.reaches(key));
+        let stop = locked.map(|key| next_at(key, order));
+        if stop.is_some() && stop == beginning {
+            return Err(Rejection::Locked);
+        }
+        Ok(stop)
     }
 }

@@ -22,6 +22,7 @@ mod commuting;
 mod effect_commands;
 mod effect_queries;
 mod envelope;
+pub(crate) mod export;
 mod group_command;
 pub(crate) mod inspection;
 pub(crate) mod invariants;

@@ -213,6 +213,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         input: &mut dyn Read,
         keeps_keys: bool,
     ) -> Result<u32, RestoreError> {
+        let form = self.load_up_to_effects(input, keeps_keys)?;
+        if self.knows_effects() {
+            self.transactions.set_counters(self.effects.read(input, keeps_keys)?);
+        }
+        Ok(form)
+    }
+
+    pub(super) fn load_up_to_effects(
+        &mut self,
+        input: &mut dyn Read,
+        keeps_keys: bool,
+    ) -> Result<u32, RestoreError> {
         let mut tables = TableReader::new(input)?;
         if tables.take(&mut take_u64)? != self.group.0 {
             return Err(RestoreError::OtherGroup);
@@ -231,9 +243,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
             let needed = form;
             let known = self.program.version();
             return Err(RestoreError::OtherVersion(StopReason::OlderProgram { needed, known }));
-        }
-        if self.knows_effects() {
-            self.transactions.set_counters(self.effects.read(input, keeps_keys)?);
         }
         Ok(form)
     }

@@ -58,9 +58,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(EffectQuery::Scan(range)) => {
                 return Some(Parts::of_key(Some(Key::new(range.first()))));
             }
+            // The previous page has ended just above a locked key.
+            Some(EffectQuery::ScanDown(range)) => {
+                return Some(Parts::of_key(Some(Key::new(range.end?.strip_suffix('\0')?))));
+            }
+            Some(EffectQuery::Export) => return Some(Parts::All),
             Some(EffectQuery::Within(_, inner)) => {
-                let is_scan = matches!(EffectQuery::in_request(&inner), Some(EffectQuery::Scan(_)));
-                return if is_scan { self.parts_read_by(&inner) } else { None };
+                let lists_keys = EffectQuery::in_request(&inner)?.lists_keys();
+                return if lists_keys { self.parts_read_by(&inner) } else { None };
             }
             Some(_) => return None,
             None if GroupCommand::is_encoded_in(query) => {

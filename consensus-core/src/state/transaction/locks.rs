@@ -99,6 +99,19 @@ impl LockTable {
             .or_else(|| Some(self.keys.range(Key::new(first)..).next()?.0.as_str()))
     }
 
+    /// Returns the highest key below `end` that has a lock of its own.
+    pub(crate) fn last_below(&self, end: Option<&str>) -> Option<&str> {
+        let last = match end {
+            Some(end) => self.keys.range(..Key::new(end)).next_back(),
+            None => self.keys.last_key_value(),
+        };
+        last.map(|(key, _)| key.as_str())
+    }
+
+    pub(crate) fn is_wholly_locked(&self) -> bool {
+        self.whole.is_some()
+    }
+
     pub(super) fn has_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
         self.whole.is_some() || self.keys.keys().any(|key| is_wanted(key.as_str()))
     }

@@ -1,6 +1,6 @@
 //! `backup save`, `backup check` and `backup restore`.
 
-mod streams;
+pub(super) mod streams;
 
 use std::{
     fmt::Display,
@@ -224,7 +224,7 @@ fn write_stream(
 }
 
 /// Makes SIGINT and SIGTERM remove the unfinished file. SIGHUP is left alone, for `nohup`.
-fn clean_up_on_signal() -> io::Result<()> {
+pub(super) fn clean_up_on_signal() -> io::Result<()> {
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let mut signals = runtime.block_on(async { signal(kind) })?;

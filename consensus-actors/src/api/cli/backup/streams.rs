@@ -15,7 +15,7 @@ use crate::{node::seed::format::Reader, storage::operator_files::follow_links};
 /// The name of standard input and output.
 const STANDARD: &str = "-";
 
-pub(super) fn open_input(path: &Path) -> io::Result<Reader<BufReader<File>>> {
+pub(in crate::api::cli) fn open_input(path: &Path) -> io::Result<Reader<BufReader<File>>> {
     let file = if path == STANDARD { duplicate(io::stdin())? } else { File::open(path)? };
     Reader::new(BufReader::new(refuse_terminal(file)?))
 }
@@ -52,7 +52,7 @@ fn check_replaceable(path: &Path, found: &Metadata) -> io::Result<()> {
     Err(io::Error::other("it exists and is not a backup; name another file"))
 }
 
-pub(super) fn is_standard_output(path: &Path) -> bool {
+pub(in crate::api::cli) fn is_standard_output(path: &Path) -> bool {
     path == STANDARD || path.metadata().is_ok_and(|file| is_same(&file, io::stdout()))
 }
 

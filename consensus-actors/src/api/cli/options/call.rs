@@ -46,6 +46,13 @@ pub(in crate::api::cli) struct Delete {
     /// The key of the state, if the group is a family with a state for each key.
     #[arg(long, value_name = "KEY")]
     pub(in crate::api::cli) key: Option<String>,
+    /// Deletes all states whose keys begin with this text, one by one. Without --yes, it only counts
+    /// them.
+    #[arg(long, value_name = "TEXT", conflicts_with = "key")]
+    pub(in crate::api::cli) prefix: Option<String>,
+    /// Confirms --prefix.
+    #[arg(long, requires = "prefix")]
+    pub(in crate::api::cli) yes: bool,
     /// How many replicas of an eventual group must store the deletion: one, quorum or all. Default:
     /// one.
     #[arg(long, value_name = "LEVEL")]

@@ -57,10 +57,14 @@ pub(super) enum OperatorVerb {
     AcceptLoss(AcceptLoss),
     /// Calls a command or a query of a group.
     Call(Call),
-    /// Deletes a state, if its type allows that.
+    /// Deletes a state, or all states with a prefix, if their type allows that.
     Delete(Delete),
     /// Lists the keys of a family, optionally by an index, and runs a query on each key's state.
     Scan(Box<super::scan::Scan>),
+    /// Calls a command exactly once for each line of a file with JSON lines or CSV.
+    Import(Box<super::import::Import>),
+    /// Writes the states of a group or family as JSON lines, from a cluster or from a backup.
+    Export(Box<super::export::Export>),
     /// Prints the events of a group or a family as they happen.
     Events(super::streams::Events),
     /// Prints the answer to a query whenever it changes.

@@ -9,6 +9,7 @@ import { indexesTab } from "./indexes.js";
 import {
   badge,
   card,
+  clip,
   count,
   duration,
   failure,
@@ -80,6 +81,27 @@ function keysCard(actor, place) {
 }
 
 /**
+ * Shows a state itself. It is read only on demand, since the audit log records each export.
+ * @param {Actor} actor
+ * @param {() => string} key
+ */
+function stateCard(actor, key) {
+  const output = html("output");
+  const onclick = async () => {
+    try {
+      const content = inUrlOrForm(actor.keyed ? { key: key() } : {});
+      const path = ["v1", "groups", actor.name, "export"];
+      const [found] = (await request(path, { ...content, method: "POST" })).states;
+      const text = found && clip(JSON.stringify(found.state, null, 2), 100_000);
+      update(output, text ? html("pre", {}, text) : note("This key has no state."));
+    } catch (error) {
+      update(output, failure(error));
+    }
+  };
+  return card("State", html("button", { onclick }, "Show state"), output);
+}
+
+/**
  * Shows a form for each command and query, and for a family the choice of a key.
  * @param {Actor} actor
  * @param {Place} place
@@ -99,6 +121,7 @@ function callsTab(actor, place) {
       forms.append(
         ...commands.map((command) => form(actor, key, "commands", command)),
         ...queries.map((query) => form(actor, key, "queries", query)),
+        ...(may("operate") ? [stateCard(actor, key)] : []),
       ),
     (error) => forms.append(failure(error)),
   );

@@ -601,8 +601,11 @@ async fn scan(
 ) -> Result {
     let lengths_before = service.model.borrow().lengths();
     let mut listed = Vec::new();
-    let mut scan = families[family].scan();
+    let is_descending = !lengths_before.values().sum::<u64>().is_multiple_of(2);
+    let mut cursor = None;
     loop {
+        let scan = families[family].scan().resume(cursor);
+        let scan = if is_descending { scan.descending() } else { scan };
         let page = scan.limit(random.between(1, 6) as usize).query(|account| account.end()).await?;
         for (text, end) in page.items {
             let key = Service::key_of(family, &text);
@@ -611,7 +614,10 @@ async fn scan(
             listed.push(key);
         }
         let Some(next) = page.next else { break };
-        scan = families[family].scan().after(next);
+        cursor = Some(next);
+    }
+    if is_descending {
+        listed.reverse();
     }
     assert!(listed.is_sorted_by(|one, next| one < next), "a scan lists {listed:?}");
     for (key, length) in lengths_before {

@@ -118,6 +118,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::VoteBeforeClaim | KnownBug::RefusalUnconfirmed => {
             plan.work.contains(&Work::Transfer)
         }
+        // `scenarios/exports.rs` shows this.
+        KnownBug::ExportIgnoresSpans => false,
         // `scenarios/key_scopes.rs` shows these.
         KnownBug::TransitionSkipsFamily | KnownBug::ServiceRunsForRepeat => false,
         KnownBug::LogTimeUnknown => plan.has_wrong_clocks() && is_sharded && plan.nodes > 3,

@@ -29,6 +29,7 @@ mod callers;
 mod coverage;
 mod desks;
 mod divergence;
+mod exports;
 mod key_mistakes;
 mod known_bugs;
 mod long_run;

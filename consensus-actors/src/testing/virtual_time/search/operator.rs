@@ -549,6 +549,7 @@ impl Operator {
         if has_warnings {
             decisions.clear();
         }
+        super::exports::check_backup(&bytes, &lengths);
         self.backup = Some(Backup { bytes, lengths, decisions });
         Ok(())
     }

@@ -262,6 +262,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
+    /// Returns the keys of a family below `end`, the highest first.
+    pub(crate) fn state_keys_below(
+        &self,
+        end: Option<&str>,
+    ) -> Box<dyn Iterator<Item = Cow<'_, str>> + '_> {
+        match self.stored_states() {
+            Some(states) => Box::new(states.stored_keys_below(end).map(Cow::Owned)),
+            None => Box::new(self.machine.keys_below(end).map(Cow::Borrowed)),
+        }
+    }
+
     /// Returns the form in which the states are saved. Rows that the previous release has written
     /// keep their form while the group uses that release's version, so that it can read them.
     pub(in crate::state::replica) fn saved_form(&self) -> u32 {

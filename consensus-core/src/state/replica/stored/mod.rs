@@ -36,7 +36,7 @@ use crate::{
     state::{
         index::{IndexHead, IndexedStates, Indexes, StoredIndexes, Values},
         keyed::split_key,
-        rows::{RowTable, Rows, TableId, key_text},
+        rows::{Order, RowTable, Rows, TableId, key_text},
         state_machine::{Cx, Key, StateError},
         transaction::{Call, Parts},
     },
@@ -135,6 +135,11 @@ impl StoredStates {
     /// Returns the keys from `first` on.
     fn stored_keys(&self, first: &str) -> impl Iterator<Item = String> + use<> {
         self.table.iter_from(first.as_bytes()).map(|(key, _)| key_text(&key))
+    }
+
+    fn stored_keys_below(&self, end: Option<&str>) -> impl Iterator<Item = String> + use<> {
+        let rows = self.table.range(&[], end.map(str::as_bytes), Order::Descending);
+        rows.map(|(key, _)| key_text(&key))
     }
 
     /// Returns the state of a key if its row is outdated.

@@ -7,6 +7,7 @@ mod aftermath;
 mod branches;
 mod clocks;
 mod directories;
+mod exports;
 mod forced_decisions;
 mod handover;
 mod key_lifetime;

@@ -141,7 +141,7 @@ impl Theatre {
         outside: SharedOutside,
     ) -> Result<Self> {
         let storage = if release.is_on_disk { Storage::Disk } else { Storage::Memory };
-        let scripts = node.family(SCRIPTS).each(move |group| group.storage(storage)).await?;
+        let scripts = node.family(SCRIPTS).storage(storage).await?;
         let theatre = Self { scripts, tills: node.family("tills").await?, sagas, outside };
         node.workflow(&theatre.scripts, theatre.clone())?;
         Ok(theatre)

@@ -1,0 +1,185 @@
+//! What the importer must know of the cluster. It uses only routes that earlier releases have too.
+
+use std::{num::NonZeroUsize, time::Duration};
+
+use consensus_core::replica::{KEY_LIFETIME, KEYS_MAX};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::{Import, cells::Signature};
+use crate::{
+    answers::{Diagnoses, Interface, NodeStatus, Problem},
+    api::cli::{endpoint::Endpoint, http, json::typed, warn},
+    base::{
+        duration::IntoDuration,
+        error::{Code, Error, Result},
+        suggest::listed,
+    },
+    config::{
+        sharding::{family_of, group_name, group_of},
+        table::IDEMPOTENCY_KEY_LIFETIME,
+    },
+};
+
+pub(super) struct Destination {
+    pub(super) nodes: Vec<Endpoint>,
+    pub(super) cluster: String,
+    /// The id of the only node to call. An eventual group recognizes a repeat reliably only there.
+    pub(super) only_node: Option<u64>,
+    pub(super) signature: Signature,
+    pub(super) key_lifetime: Duration,
+    pub(super) room: KeyRoom,
+}
+
+impl Destination {
+    pub(super) fn ask(options: &Import) -> Result<Self> {
+        let (mut nodes, status) = answering_nodes(options.target.addresses()?)?;
+        let signature = ask_signature(&nodes[0], options)?;
+        let name = options.group.as_str();
+        let diagnoses: Diagnoses = get(&nodes[0], "/v1/status?diagnose=true")?;
+        let is_eventual = status
+            .groups
+            .iter()
+            .any(|group| is_part_of(&group.name, name) && group.eventual.is_some());
+        if is_eventual {
+            nodes.truncate(1);
+        }
+        Ok(Self {
+            nodes,
+            only_node: is_eventual.then_some(status.node),
+            signature,
+            key_lifetime: shortest_key_lifetime(&diagnoses, name),
+            room: KeyRoom::of(&status, &diagnoses, name),
+            cluster: status.cluster,
+        })
+    }
+}
+
+fn is_part_of(group: &str, name: &str) -> bool {
+    group == name || family_of(group) == Some(name)
+}
+
+fn get<T: DeserializeOwned>(node: &Endpoint, path: &str) -> Result<T> {
+    match http::get(node, path, &[])? {
+        (200, body) => typed(&body),
+        (_, body) => Err(typed::<Problem>(&body)?.into()),
+    }
+}
+
+/// Returns the nodes that answer, and the status of the first. All must be of one cluster.
+fn answering_nodes(listed: Vec<Endpoint>) -> Result<(Vec<Endpoint>, NodeStatus)> {
+    let mut nodes = Vec::new();
+    let mut first_status = None;
+    let mut errors = Vec::new();
+    for node in listed {
+        match get::<NodeStatus>(&node, "/v1/status") {
+            Ok(status) => {
+                let cluster = status.cluster.clone();
+                if first_status.get_or_insert(status).cluster != cluster {
+                    let message =
+                        format!("{node} is of another cluster, {cluster:?}; check --addr");
+                    return Err(Error::new(Code::OtherCluster, message));
+                }
+                nodes.push(node);
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    let Some(status) = first_status else { return Err(errors.swap_remove(0)) };
+    for error in errors {
+        warn(format_args!("warning: {error}"));
+    }
+    Ok((nodes, status))
+}
+
+fn ask_signature(node: &Endpoint, Import { group, command, .. }: &Import) -> Result<Signature> {
+    let group_path = http::path(&["v1", "groups", group]);
+    let Interface { commands, keyed, .. } = get(node, &group_path)?;
+    let document: Value = get(node, "/openapi.json")?;
+    let key = if keyed { "/keys/{key}" } else { "" };
+    let path = format!("{group_path}{key}{}", http::path(&["commands", command]));
+    let schema =
+        &document["paths"][path]["post"]["requestBody"]["content"]["application/json"]["schema"];
+    if schema.is_null() {
+        let known = listed(commands.iter().map(|known| known.name.as_str()));
+        let message = format!("{group:?} offers no command {command:?}; its commands: {known}");
+        return Err(Error::new(Code::UnknownOperation, message));
+    }
+    Ok(Signature::of_schema(keyed, schema, &document))
+}
+
+/// Returns the shortest lifetime that a group uses, or that a node's setting may bring into force.
+fn shortest_key_lifetime(diagnoses: &Diagnoses, name: &str) -> Duration {
+    let mut lifetimes = Vec::new();
+    for diagnosis in diagnoses.nodes.iter().filter_map(|node| node.diagnosis.as_ref()) {
+        let probes = diagnosis.groups.iter().filter(|(group, _)| is_part_of(group, name));
+        for report in probes.filter_map(|(_, probe)| probe.idempotency_keys.as_ref()) {
+            lifetimes.push(Duration::from_millis(report.lifetime_ms.min(report.setting_ms)));
+        }
+        let setting =
+            diagnosis.settings.get(name).and_then(|all| all.get(IDEMPOTENCY_KEY_LIFETIME.key.name));
+        lifetimes.extend(setting.and_then(|text| text.as_str().into_duration().ok()));
+    }
+    lifetimes.into_iter().min().unwrap_or(KEY_LIFETIME)
+}
+
+/// The room for idempotency keys in each group. It is empty for a sharded family, whose regions
+/// split before they are full.
+#[derive(Clone)]
+pub(super) struct KeyRoom(Vec<GroupRoom>);
+
+#[derive(Clone)]
+struct GroupRoom {
+    name: String,
+    free: usize,
+    needed: usize,
+}
+
+impl KeyRoom {
+    fn of(status: &NodeStatus, diagnoses: &Diagnoses, name: &str) -> Self {
+        let groups =
+            Vec::from_iter(status.groups.iter().filter(|group| is_part_of(&group.name, name)));
+        let room = |number| {
+            let in_family = group_name(name, number, groups.len());
+            let group = groups.iter().find(|group| group.name == in_family).unwrap_or(&groups[0]);
+            let report = diagnoses.nodes.iter().find_map(|node| {
+                node.diagnosis.as_ref()?.groups.get(&group.name)?.idempotency_keys.as_ref()
+            });
+            let (kept, max) = match report {
+                Some(report) => (report.kept, report.max),
+                None => (group.eventual.as_ref().map_or(0, |data| data.idempotency_keys), KEYS_MAX),
+            };
+            // The last quarter is left to other callers.
+            GroupRoom {
+                name: group.name.clone(),
+                free: (max / 4 * 3).saturating_sub(kept),
+                needed: 0,
+            }
+        };
+        Self((0..groups.len()).map(room).collect())
+    }
+
+    pub(super) fn add_key_of(&mut self, state: &str) {
+        if !self.0.is_empty() {
+            let number = group_of(state, self.0.len());
+            self.0[number].needed += 1;
+        }
+    }
+
+    pub(super) fn check(&self, rate: Option<NonZeroUsize>, lifetime: Duration) -> Result {
+        // At a limited rate, the first keys expire before the last ones are used.
+        let per_lifetime =
+            |rate: NonZeroUsize| rate.get().saturating_mul(lifetime.as_secs() as usize);
+        let at_once_max = rate.map_or(usize::MAX, per_lifetime);
+        let is_too_small = |group: &&GroupRoom| group.needed.min(at_once_max) > group.free;
+        let Some(GroupRoom { name, free, needed }) = self.0.iter().find(is_too_small) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the file needs {needed} idempotency keys in {name:?}, which can spare {free}; raise \
+             `idempotency_keys_max`, shorten `idempotency_key_lifetime` and set --rate, or use \
+             --repeatable if a repeat does no harm"
+        );
+        Err(Error::new(Code::TooLarge, message))
+    }
+}

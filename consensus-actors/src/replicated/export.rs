@@ -1,0 +1,92 @@
+//! Reads the states themselves, and converts them to lines of JSON.
+
+use std::{
+    io::Read,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+
+use consensus_core::{
+    StateMachine, effects::EffectQuery, internal::ExportedState, msgpack::Nils, replica::AnyState,
+};
+use serde_json::Value;
+
+use super::scan::{Page, ScanPlan, blame_release, check_limit};
+use crate::{
+    base::{
+        arguments::to_json,
+        error::{Code, Error, Result},
+    },
+    group::{
+        calls::{call::Call, pending_call::CallSink},
+        hosted::HostedType,
+    },
+};
+
+/// Converts a state through its own type, since a UUID, for example, is a text only in JSON.
+pub(super) fn state_to_json<S: StateMachine>(
+    form: u32,
+    mut input: &mut dyn Read,
+) -> Result<String, String> {
+    let state = S::restore(form, &mut input).map_err(|error| error.to_string())?;
+    if let Ok(json) = serde_json::to_string(&state) {
+        return Ok(json);
+    }
+    // JSON has no maps whose keys are tuples or structs. Such a state is converted as a reply is.
+    let mut encoded = Vec::new();
+    state.write_to(&mut encoded, Nils::Ignored).map_err(|error| error.to_string())?;
+    to_json(&encoded).map(|json| json.to_string()).map_err(|error| error.message().to_owned())
+}
+
+pub(super) fn refuse(_: u32, _: &mut dyn Read) -> Result<String, String> {
+    Err("it belongs to the framework; for sagas, use `saga list`".to_owned())
+}
+
+/// Reads a page of the states of a family.
+pub(crate) async fn read_states(mut plan: ScanPlan) -> Result<Page<(String, ExportedState)>> {
+    check_limit(plan.range.limit)?;
+    plan.range.query = Some(EffectQuery::Export.to_request());
+    plan.run().await.map_err(|error| blame_release(error, "an export"))?.decoded()
+}
+
+/// Reads the state of a group without keys.
+pub(crate) async fn read_only_state(group: Arc<dyn CallSink>) -> Result<ExportedState> {
+    let call = Call::<ExportedState>::of_effect_query(group, &EffectQuery::Export);
+    call.await.map_err(|error| blame_release(error, "an export"))
+}
+
+impl HostedType {
+    /// Returns the line for a state that a replica has sent.
+    pub(crate) fn export_line(&self, key: Option<&str>, state: ExportedState) -> Result<String> {
+        let (form, state) = match state {
+            ExportedState::Encoded { form, state } => (form, state),
+            ExportedState::Failed(reason) => return Err(not_exported(key, &reason)),
+        };
+        if form > self.state.program.form() {
+            let message = "the states have the form of a later release; ask a node that is updated";
+            return Err(Error::new(Code::NotYet, message));
+        }
+        self.read_export_line(key, form, &mut &*state)
+    }
+
+    /// Reads one encoded state, and returns its line. The thread needs a stack for any state.
+    pub(crate) fn read_export_line(
+        &self,
+        key: Option<&str>,
+        form: u32,
+        input: &mut dyn Read,
+    ) -> Result<String> {
+        let converted = catch_unwind(AssertUnwindSafe(|| (self.state_to_json)(form, input)));
+        let converted = converted.unwrap_or_else(|_| Err("converting it panics".to_owned()));
+        let state = converted.map_err(|reason| not_exported(key, &reason))?;
+        Ok(match key {
+            Some(key) => format!(r#"{{"key":{},"state":{state}}}"#, Value::from(key)),
+            None => format!(r#"{{"state":{state}}}"#),
+        })
+    }
+}
+
+fn not_exported(key: Option<&str>, reason: &str) -> Error {
+    let of_key = key.map(|key| format!(" of {key:?}")).unwrap_or_default();
+    Error::new(Code::Undecodable, format!("the state{of_key} cannot be exported: {reason}"))
+}

@@ -1,0 +1,95 @@
+//! Hands out the states themselves, from a replica or from its snapshot.
+
+use std::{
+    io::{self, Read, Write},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{AnyState, Program, REPLY_BYTES_MAX, Replica, RestoreError};
+use crate::{
+    base::{codec::to_compact, msgpack::Nils},
+    state::{effects::Tables, state_machine::Key, transaction::Parts},
+};
+
+/// The answer to [`EffectQuery::Export`](crate::effects::EffectQuery::Export). A failure is a part
+/// of it, so that a scan can name the key.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ExportedState {
+    /// The state as a snapshot has it.
+    Encoded {
+        /// See [`StateMachine::FORM`](crate::StateMachine::FORM).
+        form: u32,
+        /// The encoding.
+        state: Bytes,
+    },
+    /// Why the state cannot be sent.
+    Failed(String),
+}
+
+/// What a snapshot says before its states.
+#[derive(Clone, Copy, Debug)]
+pub struct SavedHead {
+    /// The version of the program that the group has used.
+    pub version: u32,
+    /// The form of the states.
+    pub form: u32,
+    /// The number of messages in the outbox.
+    pub messages: u64,
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Returns the encoded [`ExportedState`] of a key that has a state, or of the only state.
+    pub(super) fn export_state(&self, key: Option<&str>) -> Bytes {
+        let mut buffer = ReplyBuffer(Vec::new());
+        let write = AssertUnwindSafe(|| match key {
+            Some(key) => {
+                let family = self.machine.copy(Some(&Parts::of_key(Some(Key::new(key)))));
+                family.write_to(&mut buffer, Nils::Ignored)
+            }
+            None => self.machine.write_to(&mut buffer, Nils::Ignored),
+        });
+        let exported = match catch_unwind(write) {
+            Ok(Ok(_)) => {
+                // A family begins with the header of its map, and the key.
+                let start = key.map_or(0, |key| 1 + to_compact(key).len());
+                let state = Bytes::copy_from_slice(buffer.0.get(start..).unwrap_or_default());
+                ExportedState::Encoded { form: self.program.form(), state }
+            }
+            Ok(Err(error)) => ExportedState::Failed(error.to_string()),
+            Err(_) => ExportedState::Failed("encoding it panics".to_owned()),
+        };
+        to_compact(&exported)
+    }
+
+    /// Reads a snapshot of this group up to its states, whatever their type.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    #[doc(hidden)]
+    pub fn read_saved_head(&mut self, input: &mut dyn Read) -> Result<SavedHead, RestoreError> {
+        self.program = Program::former(u32::MAX, &[]);
+        let form = self.load_up_to_effects(input, false)?;
+        let messages = if self.knows_effects() { Tables::count_messages(input)? } else { 0 };
+        Ok(SavedHead { version: self.versions.program, form, messages })
+    }
+}
+
+/// Stops the encoding of a large state early.
+struct ReplyBuffer(Vec<u8>);
+
+impl Write for ReplyBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > REPLY_BYTES_MAX {
+            let reason = format!("it has over {REPLY_BYTES_MAX} bytes, so export it from a backup");
+            return Err(io::Error::other(reason));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,184 @@
+"""Import, export, batches and the deletion of a prefix, with real processes."""
+
+import http.server
+import json
+import subprocess
+import threading
+from pathlib import Path
+
+import duckdb
+from browser import BrowserCase, expect
+from cluster import EXAMPLES, PORTS, cli, eventually, run, start
+
+# Each account has two rows, so a lost or repeated deposit shows in its balance.
+TABLE = r"""
+    CREATE TABLE payment AS SELECT 'k' || n % 2000 AS id, n::numeric AS cents FROM generate_series(1, 4000) n;
+    INSERT INTO payment VALUES ('a/b?c#%', 18446744073709551615), (E'two\nlines, "quoted"', 1), ('Zoë', 2)
+"""
+
+
+def lines_of(path):
+    return [json.loads(line) for line in Path(path).read_text().splitlines()]
+
+
+def progress(job):
+    return json.loads(Path(f"{job}.progress").read_text())
+
+
+def states(node, group):
+    node.cli("export", group, "states.jsonl")
+    return {line.get("key"): line["state"] for line in lines_of("states.jsonl")}
+
+
+class Proxy(http.server.BaseHTTPRequestHandler):
+    """Stands for a node without batches. It passes commands on, and can lose their answers."""
+
+    def do_GET(self):
+        self.answer(*self.server.node.request(self.path))
+
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        headers = {"Idempotency-Key": self.headers.get("Idempotency-Key", "")}
+        answer = self.server.node.request(self.path.replace("/batch", "/unknown"), body, headers=headers)
+        if answer[0] != 200 or not self.server.loses_answers:
+            self.answer(*answer)
+
+    def answer(self, status, body):
+        self.send_response_only(status)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+
+class Import(BrowserCase):
+    def start_bank(self, count=1, **settings):
+        nodes = self.cluster(count, program="bank", **settings)
+        for node in nodes:
+            node.env["TRANSFERS"] = "0"
+        return start(nodes)
+
+    def move_table(self, storage):
+        _, sql = self.start_postgres()
+        sql(TABLE)
+        sql(r"\copy payment TO 'table.csv' CSV HEADER")
+        nodes = self.start_bank(3, sharding="range", storage=storage)
+        addresses = ",".join(node.http for node in nodes)
+        command = [EXAMPLES / "bank", "import", "bank", "deposit", "table.csv", "--key-field=id", "--addr", addresses]
+        for node, other in zip(nodes, nodes[1:] + nodes[:1], strict=True):
+            importer = self.enterContext(subprocess.Popen([*command, "--rate=150"], stderr=subprocess.DEVNULL))
+            self.addCleanup(importer.kill)
+            before = eventually(lambda: progress("table.csv"))
+            eventually(lambda done=before["last_done_line"]: progress("table.csv")["last_done_line"] > done)
+            self.assertIn("this import is running", run(*command, code=2))
+            split = f"/v1/regions/bank/split?at=k{node.id + 1}"
+            eventually(lambda other=other, split=split: other.request(split, method="POST")[0] in (200, 202))
+            node.kill()
+            importer.kill()
+            importer.wait()
+            # This is the worst moment for a kill: lines are applied, and the progress does not say so.
+            Path("table.csv.progress").write_text(json.dumps(before))
+            start([node])
+        importer = self.enterContext(subprocess.Popen([*command, "--rate=1000"], stdout=subprocess.PIPE, text=True))
+        eventually(lambda: progress("table.csv")["last_done_line"] > before["last_done_line"])
+        nodes[0].kill()
+        self.assertEqual(importer.communicate(timeout=120)[0], "4003 lines: 4003 applied, 0 refused\n")
+        start(nodes[:1])
+
+        nodes[1].cli("export", "bank", "live.jsonl")
+        nodes[1].cli("backup", "save", "backup")
+        self.assertIn("on their way: 0", run(EXAMPLES / "bank", "export", "bank", "saved.jsonl", "--from-backup=backup"))
+        table = "SELECT id, sum(cents) FROM read_csv('table.csv', types={cents: 'HUGEINT'}) GROUP BY id ORDER BY id"
+        for file in "live.jsonl", "saved.jsonl":
+            export = f"SELECT key, state.cents FROM '{file}' ORDER BY key"
+            self.assertEqual(duckdb.sql(export).fetchall(), duckdb.sql(table).fetchall())
+            self.assertEqual(Path(file).stat().st_mode & 0o777, 0o600)
+        self.assertGreater(len(nodes[1].get("/v1/regions")["regions"]), 1)
+
+    def test_table_moves_into_memory(self):
+        self.move_table("memory")
+
+    def test_table_moves_to_disk(self):
+        self.move_table("disk")
+
+    def test_mistakes_apply_nothing_twice(self):
+        (node,) = self.start_bank(idempotency_keys_max=40)
+        node.call("deposit", "bank/keys/a", cents=10)
+        Path("fees.csv").write_text('Fees\nKey;Cents\na;7\na;4\na;1,234\na;-1\na;3\n')
+        command = ["import", "bank", "withdraw", "fees.csv"]
+        self.assertIn("5 lines: 3 valid, 2 refused", node.cli(*command, "--dry-run", code=1))
+        self.assertEqual(node.query("balance", "bank/keys/a"), 10)
+        for _ in range(2):
+            self.assertIn("5 lines: 2 applied, 3 refused", node.cli(*command, code=1))
+            self.assertEqual([line["line"] for line in lines_of("fees.csv.refused")], [4, 5, 6])
+        self.assertIn("began with command", node.cli("import", "bank", "deposit", "fees.csv", code=2))
+        Path("fees.csv").write_text("key,cents\n" + "a,1\n" * 40)
+        self.assertIn("the input has changed", node.cli(*command, code=2))
+        self.assertIn("needs 40 idempotency keys", node.cli(*command, "--job=new", code=1))
+        self.assertIn("is not an export", node.cli("export", "bank", "fees.csv", code=2))
+        self.assertEqual(states(node, "bank")["a"]["cents"], 0)
+
+    def test_lines_are_not_repeated_after_their_keys_have_expired(self):
+        (node,) = self.start_bank(idempotency_key_lifetime="4s")
+        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", next(PORTS)), Proxy)
+        proxy.node, proxy.loses_answers = node, True
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        self.addCleanup(proxy.server_close)
+        self.addCleanup(proxy.shutdown)
+        Path("in.jsonl").write_text('{"key":1,"cents":5}\n{"key":2,"cents":6}\n{"key":3,"cen')
+        command = ["import", "bank", "deposit", "in.jsonl", f"--addr=127.0.0.1:{proxy.server_port}"]
+        self.assertIn("expire soon", cli(*command, "--rate=1", code=3))
+        proxy.loses_answers = False
+        self.assertIn("the lines 1 to 1 may have been applied", cli(*command, code=3))
+        self.assertIn("1 applied, 2 refused", cli(*command, "--unfinished=skip", code=1))
+        self.assertEqual([line.get("may_have_effect") for line in lines_of("in.jsonl.refused")], [True, None])
+        self.assertEqual([state["cents"] for state in states(node, "bank").values()], [5, 6])
+
+    def test_eventual_family(self):
+        (node,) = start([self.node(1, program="cart")])
+        Path("in.csv").write_text("key,item\n" + "".join(f"old/{number},pen\n" for number in range(300)) + "ada,ink\n")
+        node.cli("import", "carts", "put", "in.csv")
+        self.assertIn("300; add --yes", node.cli("delete", "carts", "--prefix=old/", code=1))
+        self.assertIn("empty prefix", node.cli("delete", "carts", "--prefix=", "--yes", code=1))
+        self.assertEqual(node.request("/v1/groups/carts/keys?prefix=", method="DELETE")[0], 400)
+        self.assertEqual(node.cli("scan", "carts", "--descending").split()[:2], ["old/99", "old/98"])
+        self.assertEqual(node.cli("delete", "carts", "--prefix=old/", "--yes"), "deleted: 300\n")
+        self.assertEqual(list(states(node, "carts")), ["ada"])
+        node.cli("backup", "save", "backup")
+        run(node.program, "export", "carts", "saved.jsonl", "--from-backup=backup")
+        self.assertEqual(lines_of("saved.jsonl"), lines_of("states.jsonl"))
+
+    def test_roles_types_and_failures(self):
+        cli("tls", "init")
+        cli("tls", "client", "tls", "app", "--role=write")
+        node = self.node(1)
+        node.env["VAULT"] = "1"
+        node.secure()
+        start([node])
+        expected = {"a": {"amount": 2**128 - 1, "host": "10.0.0.1"}}
+        eventually(lambda: node.request("/v1/groups/vault/export", method="POST")[1].get("states"))
+        self.assertEqual(states(node, "vault"), expected)
+        self.assertIn("POST /v1/groups/vault/export", node.log())
+        self.assertIn("does not let", node.cli("export", "vault", "--key=secret", code=1))
+        self.assertIn("needs operate", cli("export", "shop", "--addr", f"https://{node.http}", "--tls-dir=tls/app", code=1))
+
+        add = {"call": "add", "arguments": {"by": 2}, "idempotency_key": "once"}
+        results = node.get("/v1/groups/shop/batch", {"calls": [add, {"call": "add"}, add]})["results"]
+        self.assertEqual([result.get("reply") or result["error"]["status"] for result in results], [2, 400, 2])
+        self.assertEqual(node.request("/v1/groups/shop/batch", {"calls": [add] * 1001})[0], 413)
+        (result,) = node.get("/v1/groups/vault/batch", {"calls": [{"key": "b", "call": "fill"}]})["results"]
+        self.assertEqual(result["error"]["code"], "CX195")
+        self.assertEqual(states(node, "shop")[None]["value"], 2)
+
+        node.cli("backup", "save", "backup")
+        self.assertIn('"value":2', run(node.program, "export", "shop", "--from-backup=backup"))
+        self.assertIn("has not hosted", run(node.program, "export", "shopp", "--from-backup=backup", code=1))
+        Path("backup").write_bytes(Path("backup").read_bytes()[:-1])
+        self.assertIn("damaged", run(node.program, "export", "shop", "half.jsonl", "--from-backup=backup", code=1))
+        self.assertFalse(Path("half.jsonl").exists())
+
+    def test_console_shows_a_state(self):
+        (node,) = self.start_bank()
+        node.call("deposit", "bank/keys/ada", cents=2**64 - 1)
+        page = self.open(f"http://{node.http}/console#/actors/bank?key=ada")
+        page.get_by_role("button", name="Show state").click()
+        expect(page.get_by_text(f'"cents": {2**64 - 1}')).to_be_visible()
+        self.look(page, "state")
