@@ -57,6 +57,8 @@ pub(crate) struct Reply {
 pub(crate) struct NodeStatus {
     pub(crate) node: u64,
     pub(crate) cluster: String,
+    /// Nodes of one cluster have some of these in common, and those of a restored one have others.
+    pub(crate) fingerprints: Vec<String>,
     pub(crate) standing: String,
     pub(crate) refusal: Option<String>,
     pub(crate) address: Option<String>,
@@ -754,6 +756,17 @@ pub(crate) struct StateVariant {
 pub(crate) struct Repaired {
     /// The number of states that were replaced.
     pub(crate) replaced: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Erasure {
+    pub(crate) done: bool,
+    /// Unless it is done, the cursor with which the erasure goes on.
+    pub(crate) next: Option<String>,
+    /// The members of the cluster.
+    pub(crate) nodes: Vec<u64>,
+    /// What each node does that has not finished the present step.
+    pub(crate) waiting_for: Vec<String>,
 }
 
 #[derive(Serialize)]

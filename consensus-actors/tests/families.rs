@@ -8,7 +8,7 @@ use consensus_actors::{
 };
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(protocol = eventual, keyed = String)]
+#[replica(protocol = eventual, keyed = String, delete)]
 struct Folder {
     visits: Counter,
 }

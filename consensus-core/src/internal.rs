@@ -6,7 +6,6 @@
 pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::eventual::host::set_eventual_bug;
-use crate::state::transaction::{Answer, TransactionCommand};
 pub use crate::{
     base::{
         gate::{Demand, Ending, Gate, Permit, Turn},
@@ -14,6 +13,7 @@ pub use crate::{
     },
     protocols::{
         eventual::{
+            erasure::PulledChanges,
             field_types::{FieldTypes, check_field_types},
             invariants::check_eventual_indexes,
             rounds::pull_times,
@@ -48,6 +48,7 @@ pub use crate::{
             stored::{
                 head::deleted_bytes,
                 prediction::{rows_of_call, rows_of_entry},
+                upkeep::StaleRows,
             },
         },
         scan::has_spent_read_budget,
@@ -57,6 +58,14 @@ pub use crate::{
             key::yielding,
             scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
         },
+    },
+};
+use crate::{
+    contract::log::Index,
+    state::transaction::{Answer, TransactionCommand},
+    storage::{
+        journal::{Disk, DiskError, Journal, JournalError},
+        snapshot::Store,
     },
 };
 
@@ -102,4 +111,23 @@ pub fn split_off_replies(answer: Answer) -> (Answer, Option<KeyTask>) {
 /// Returns whether a group of a workflow has so much work waiting that it refuses new runs.
 pub fn refuses_new_runs(replica: &crate::state::replica::AnyReplica) -> bool {
     replica.refuses_new_runs()
+}
+
+/// Has all further records of a journal go to a new segment, and returns its number.
+///
+/// # Errors
+/// Those of [`Journal::commit`].
+pub fn seal_segment(journal: &mut Journal<impl Disk>) -> Result<u64, JournalError> {
+    journal.seal()
+}
+
+/// Removes the files of all snapshots before `first`.
+///
+/// # Errors
+/// [`DiskError`].
+pub fn remove_snapshots_before(
+    store: &mut Store<impl Disk>,
+    first: Index,
+) -> Result<(), DiskError> {
+    store.remove_before(first)
 }

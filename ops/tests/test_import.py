@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import shutil
 import subprocess
 import threading
 from pathlib import Path
@@ -115,6 +116,22 @@ class Import(BrowserCase):
         self.assertIn("needs 40 idempotency keys", node.cli(*command, "--job=new", code=1))
         self.assertIn("is not an export", node.cli("export", "bank", "fees.csv", code=2))
         self.assertEqual(states(node, "bank")["a"]["cents"], 0)
+
+    def test_import_does_not_go_on_in_another_cluster_of_the_same_name(self):
+        (old,) = self.start_bank()
+        Path("pay.csv").write_text("key,cents\n" + "a,1\n" * 100)
+        command = [EXAMPLES / "bank", "import", "bank", "deposit", "pay.csv", "--addr", old.http]
+        importer = self.enterContext(subprocess.Popen([*command, "--rate=2"], stderr=subprocess.PIPE, text=True))
+        self.addCleanup(importer.kill)
+        eventually(lambda: progress("pay.csv")["last_done_line"])
+        old.kill()
+        shutil.rmtree(old.data)
+        (new,) = start([old])
+        self.assertIn("restored or created anew", importer.communicate(timeout=60)[1])
+        self.assertIn("restored or created anew", run(*command, code=2))
+        Path("pay.csv.progress").unlink()
+        run(*command)
+        self.assertEqual(new.query("balance", "bank/keys/a"), 100)
 
     def test_lines_are_not_repeated_after_their_keys_have_expired(self):
         (node,) = self.start_bank(idempotency_key_lifetime="4s")

@@ -102,7 +102,7 @@ class Tls(Case):
                 # Scans, lookups and streams can take their parameters as a form.
                 reads = reads or (method == "post" and bool(re.search("/keys$|/scan/|/indexes/|/events$", path)))
                 writes = bool(re.search("/commands/(?!reset)|/decisions/|/transactions$", path))
-                writes = writes or path.endswith(("/state", "/keys/{key}"))
+                writes = writes or path.endswith(("/state", "/keys/{key}", "/keys", "/batch"))
                 expected = [path in ("/livez", "/readyz"), reads, reads or writes]
                 self.assertEqual([it not in (401, 403) for it in found], expected, (method, path))
 

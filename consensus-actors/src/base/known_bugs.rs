@@ -61,6 +61,8 @@ pub(crate) enum KnownBug {
     BackupMissesSplit,
     /// An export from a backup also has the copies of keys that a region does not own.
     ExportIgnoresSpans,
+    /// A bug in the erasure of deleted values.
+    OfErasure(ErasureBug),
     /// `recover` names no loss for a family of which a joining node has no replica yet.
     RecoverMissesFamily,
     /// A connection through a relay that has lost its power is never replaced.
@@ -317,6 +319,40 @@ impl WorkflowBug {
     #[inline(always)]
     pub(crate) fn is_back(self) -> bool {
         KnownBug::OfWorkflows(self).is_back()
+    }
+}
+
+/// A bug in the erasure of deleted values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErasureBug {
+    /// A node that does not answer counts as finished.
+    SilentNodeSkipped,
+    /// The files of a group that the program does not host are overlooked.
+    UnhostedGroupSkipped,
+    /// An erasure does not wait for the transactions and hand-overs that are under way.
+    OpenWorkIgnored,
+    /// An erasure does not wait until an eventual group has dropped the marks of its deletes.
+    MarksKept,
+    /// An erasure does not wait for the rows that are deleted in the background.
+    StaleRowsKept,
+    /// Old snapshots are removed although the protocol still needs them.
+    UsedSnapshotRemoved,
+    /// Old snapshots stay.
+    SnapshotsKept,
+    /// The entries in memory stay, and reach the journal of a later member.
+    TailKept,
+    /// A file of rows is not rewritten.
+    FreePagesKept,
+    /// The journal's files stay.
+    JournalKept,
+    /// The seed of a restored cluster stays.
+    SeedKept,
+}
+
+impl ErasureBug {
+    #[inline(always)]
+    pub(crate) fn is_back(self) -> bool {
+        KnownBug::OfErasure(self).is_back()
     }
 }
 

@@ -1,10 +1,6 @@
 //! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
 
-use consensus_core::{
-    colocated_roles::Colocated,
-    internal::{HasTail, Tail},
-    multi_paxos::MultiPaxos,
-};
+use consensus_core::{colocated_roles::Colocated, internal::HasTail, multi_paxos::MultiPaxos};
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
@@ -20,7 +16,7 @@ impl Hosted for MultiPaxos {
 }
 
 impl HostedLog for MultiPaxos {
-    fn set_tail(state: &mut Self::State, tail: Tail) {
-        state.set_tail(tail);
+    fn tail(state: &mut Self::State) -> Option<&mut dyn HasTail> {
+        Some(state)
     }
 }

@@ -1,7 +1,7 @@
 //! Raft's roles as actors.
 
 use consensus_core::{
-    internal::{HasTail, Tail},
+    internal::HasTail,
     raft::{self, Raft, Role},
 };
 
@@ -33,7 +33,7 @@ impl Hosted for Raft {
 }
 
 impl HostedLog for Raft {
-    fn set_tail(state: &mut Self::State, tail: Tail) {
-        state.set_tail(tail);
+    fn tail(state: &mut Self::State) -> Option<&mut dyn HasTail> {
+        Some(state)
     }
 }

@@ -239,6 +239,10 @@ impl ProtocolHandle for RegionReplica {
         self.protocol.set_tail(tail);
     }
 
+    fn drop_tail(&self, last: Index) {
+        self.protocol.drop_tail(last);
+    }
+
     fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
         self.protocol.request_follower_progress(answer);
     }

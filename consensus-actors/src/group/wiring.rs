@@ -64,7 +64,19 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
     }
 
     fn set_tail(&self, tail: Tail) {
-        self.visit_all(move |state| C::Process::set_tail(state, tail));
+        self.visit_all(move |state| {
+            if let Some(log) = C::Process::tail(state) {
+                log.set_tail(tail);
+            }
+        });
+    }
+
+    fn drop_tail(&self, last: Index) {
+        self.visit_all(move |state| {
+            if let Some(log) = C::Process::tail(state) {
+                log.drop_tail(last);
+            }
+        });
     }
 
     fn set_pace(&self, reached: WallTime, slowdown_percent: u8) {

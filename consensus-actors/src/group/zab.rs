@@ -1,7 +1,7 @@
 //! Zab's roles as actors.
 
 use consensus_core::{
-    internal::{HasTail, Tail},
+    internal::HasTail,
     zab::{self, Role, Zab},
 };
 
@@ -29,7 +29,7 @@ impl Hosted for Zab {
 }
 
 impl HostedLog for Zab {
-    fn set_tail(state: &mut Self::State, tail: Tail) {
-        state.set_tail(tail);
+    fn tail(state: &mut Self::State) -> Option<&mut dyn HasTail> {
+        Some(state)
     }
 }

@@ -46,6 +46,9 @@ pub(crate) mod backup;
 // Compares the replicas of a group, and repairs those that differ.
 pub(crate) mod repair;
 
+// Removes deleted values from the files of all nodes.
+pub(crate) mod erasure;
+
 // Readiness, status and diagnosis.
 pub(crate) mod health;
 
@@ -138,6 +141,7 @@ pub(crate) struct Shared {
     /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
     questions: Requests,
+    erasures: erasure::Erasures,
     announced_changes: membership::turns::AnnouncedChanges,
     pub(crate) surroundings: Surroundings,
     /// The thread of the node's actors.

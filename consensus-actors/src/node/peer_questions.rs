@@ -48,6 +48,35 @@ pub(crate) enum Question {
     /// Answered once the peer knows whether its disk stalls. Only for peers with
     /// [`Feature::Surveys`].
     ProbeDisk,
+    /// Begins a step of an erasure, and is answered with its progress. Only for peers with
+    /// [`Feature::Erasure`].
+    Erase(ErasureStep),
+}
+
+/// What all nodes must have done before an erasure goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ErasureStep {
+    /// The random number of the erasure.
+    pub(super) id: u64,
+    pub(super) stage: ErasureStage,
+    pub(super) scope: ErasureScope,
+}
+
+/// What an operator can choose for an erasure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ErasureScope {
+    /// Whether the files of groups that the program does not host may stay as they are.
+    pub(crate) skips_unhosted: bool,
+    /// If set, the events and the ended sagas that are older than this are erased too.
+    pub(crate) history_age: Option<Duration>,
+}
+
+/// See the [module](super::erasure).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ErasureStage {
+    Settle,
+    Replicas { round: u32 },
+    Journal,
 }
 
 /// What the node that compares or repairs a group asks of each replica.

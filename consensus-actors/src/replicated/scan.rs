@@ -96,7 +96,6 @@ impl<S: KeyedState> Family<S> {
         check_deleted_prefix(prefix)?;
         let mut cursor = None;
         let mut deleted = 0;
-        let partly_done = |error: Error| error.with_outcome(Outcome::Unknown);
         loop {
             let scan = self.scan().prefix(prefix).limit(DELETES_AT_ONCE).resume(cursor);
             let page = scan.keys().await.map_err(partly_done)?;
@@ -112,6 +111,11 @@ impl<S: KeyedState> Family<S> {
             }
         }
     }
+}
+
+/// Returns the error of a prefix's deletion. Other keys may be deleted, unless the type allows none.
+pub(crate) fn partly_done(error: Error) -> Error {
+    if error.code() == Code::WrongProtocol { error } else { error.with_outcome(Outcome::Unknown) }
 }
 
 impl<S: KeyedState> Scan<S> {

@@ -15,6 +15,7 @@ use std::{
 use actix::{Actor, Context, Handler, Message};
 use consensus_core::{
     GroupId, Index, NodeId,
+    internal::remove_snapshots_before,
     journal::{Disk, DiskError},
     replica::{AnyReplica, RestoreError, StateType},
     snapshot::{Cut, Manifest, Order, Reader, Report, Saved, SnapshotError, SnapshotId, Store},
@@ -22,7 +23,11 @@ use consensus_core::{
 };
 
 use crate::{
-    base::{abort::AbortOnPanic, known_bugs::KnownBug, runtime},
+    base::{
+        abort::AbortOnPanic,
+        known_bugs::{ErasureBug, KnownBug},
+        runtime,
+    },
     surroundings::Workers,
 };
 
@@ -86,6 +91,10 @@ struct SnapshotDir {
     /// The index of the snapshot with which a restart would begin.
     restart_index: Index,
     awaiting_record: Vec<AwaitRecord>,
+    /// The protocol needs no snapshot before this index, neither for a restart nor for a peer.
+    oldest_used: Index,
+    /// The number of snapshots that workers are writing.
+    being_written: usize,
 }
 
 /// The actor that manages the snapshots of all groups of a node.
@@ -146,6 +155,7 @@ impl Archive {
                 dir.restart_index =
                     used.iter().map(|id| id.index).fold(dir.restart_index, Ord::max);
                 dir.answer_recorded();
+                dir.oldest_used = used.iter().map(|id| id.index).min().unwrap_or_default();
                 if !KnownBug::SnapshotPrunedWhileRead.is_back() {
                     let being_read = dir.being_read.iter().filter_map(Weak::upgrade);
                     used.extend(being_read.map(|manifest| manifest.id()));
@@ -262,6 +272,9 @@ pub(crate) struct AfterReports(pub(crate) Box<dyn FnOnce() + Send>);
 /// Removes a group's snapshots up to an index.
 pub(crate) struct RemoveUpTo(pub(crate) GroupId, pub(crate) Index);
 
+/// Removes every file of a group's snapshots before an index. Returns false if one is still needed.
+pub(crate) struct EraseBefore(pub(crate) GroupId, pub(crate) Index);
+
 /// Takes a snapshot that cannot be read off the list. Its files stay, since they may be the last copy.
 pub(crate) struct Forget(pub(crate) GroupId, pub(crate) SnapshotId);
 
@@ -330,6 +343,10 @@ impl Message for RemoveUpTo {
     type Result = ();
 }
 
+impl Message for EraseBefore {
+    type Result = Result<bool, DiskError>;
+}
+
 impl Message for Forget {
     type Result = ();
 }
@@ -394,6 +411,8 @@ impl Handler<Open> for Archive {
             being_read: Vec::new(),
             restart_index: covered,
             awaiting_record: Vec::new(),
+            oldest_used: Index::ZERO,
+            being_written: 0,
         };
         let manifests = dir.begin_reading(&|manifest| manifest.cut.index >= covered);
         dir.publish_list();
@@ -521,6 +540,27 @@ impl Handler<RemoveUpTo> for Archive {
     }
 }
 
+impl Handler<EraseBefore> for Archive {
+    type Result = Result<bool, DiskError>;
+
+    fn handle(
+        &mut self,
+        EraseBefore(group, first): EraseBefore,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let _guard = AbortOnPanic("archive");
+        let Some(dir) = self.groups.get_mut(&group) else { return Ok(false) };
+        let is_used = dir.oldest_used < first && !ErasureBug::UsedSnapshotRemoved.is_back();
+        let is_read = dir.being_read.iter().any(|manifest| manifest.strong_count() > 0);
+        if is_used || is_read || dir.being_written > 0 {
+            return Ok(false);
+        }
+        let removed = remove_snapshots_before(&mut dir.store, first);
+        dir.publish_list();
+        removed.map(|()| true)
+    }
+}
+
 impl Handler<Forget> for Archive {
     type Result = ();
 
@@ -537,9 +577,8 @@ impl Handler<Save> for Archive {
 
     fn handle(&mut self, save: Save, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        if !self.groups.contains_key(&save.group) {
-            return;
-        }
+        let Some(dir) = self.groups.get_mut(&save.group) else { return };
+        dir.being_written += 1;
         let disks = Arc::clone(&self.disks);
         let archive = actix::AsyncContext::address(ctx);
         (self.workers)(Box::new(move || {
@@ -579,6 +618,7 @@ impl Handler<Written> for Archive {
     fn handle(&mut self, Written { group, written, done }: Written, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         let Some(dir) = self.groups.get_mut(&group) else { return };
+        dir.being_written = dir.being_written.saturating_sub(1);
         dir.listener.set_failure(written.as_ref().err().cloned());
         match written {
             Ok(manifest) => {

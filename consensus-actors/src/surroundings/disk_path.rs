@@ -81,6 +81,14 @@ impl DiskPath {
         matches!(self.disk.kind(&self.path), Ok(Some(_)))
     }
 
+    /// Does what [`Self::remove`] does, and also succeeds if there is nothing to remove.
+    pub(crate) fn remove_if_present(&self) -> io::Result<()> {
+        match self.remove() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
     pub(crate) fn is_directory(&self) -> bool {
         matches!(self.disk.kind(&self.path), Ok(Some(Kind::Directory)))
     }

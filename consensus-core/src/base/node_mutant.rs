@@ -50,6 +50,9 @@ crate::base::bug_switch::mutants! {
     /// A new member that has no state yet is taken for a witness, which needs none.
     EmptyReplicaIsCurrent = "node-empty-replica-is-current", "whole_nodes_show_known_bugs",
         "a replica that has caught up knows the members of its group";
+    /// A scan does not wait for prepared transactions.
+    ScanIgnoresLocks = "node-scan-ignores-locks", "scan_would_miss_the_keys_of_a_transaction",
+        "a scan lists each key that a transaction has created before it began";
     /// A lookup does not wait for prepared transactions.
     LookupIgnoresLocks = "node-lookup-ignores-locks", "whole_nodes_show_known_bugs",
         "a lookup sees each transaction that was committed before it began";

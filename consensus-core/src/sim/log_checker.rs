@@ -495,6 +495,7 @@ impl<'a> Replay<'a> {
             GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
             GroupCommand::DemandDecision { .. }
             | GroupCommand::JumpNumbers
+            | GroupCommand::DropExpired { .. }
             | GroupCommand::Repair(_)
             | GroupCommand::HandOver(_)
             | GroupCommand::Effect(_)

@@ -103,6 +103,12 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         false
     }
 
+    /// Drops what the state remembers of work that has ended before a time.
+    #[doc(hidden)]
+    fn on_history_dropped(&mut self, before: WallTime, now: WallTime) {
+        let _ = (before, now);
+    }
+
     /// Prepares a restored state for a new cluster. The old one has used no number from `first` on.
     #[doc(hidden)]
     fn on_new_cluster(&mut self, first: u64) {

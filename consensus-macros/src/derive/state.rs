@@ -47,6 +47,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     quote! {
         #[automatically_derived]
         #[allow(deprecated, private_bounds, unused_variables, clippy::all, clippy::pedantic)]
+        #[diagnostic::do_not_recommend]
         impl #generics #private::Declared for #ident #types #clause {
             type Texts = #private::#texts;
 

@@ -30,6 +30,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
         #state_machine
 
         #[automatically_derived]
+        #[diagnostic::do_not_recommend]
         impl #generics #private::Commands for #state #clause {
             type Client = #client #types;
             const BODIES: &'static [(&'static str, &'static str)] = #bodies;

@@ -204,7 +204,7 @@ impl Request {
 }
 
 /// Asks the user to confirm a change.
-fn is_confirmed(effect: &str) -> Result<bool> {
+pub(super) fn is_confirmed(effect: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         warn(format_args!("{effect}. Nothing was changed; repeat it with --yes to confirm"));
         return Ok(false);

@@ -42,7 +42,9 @@ fn error_before_sending(addr: &Endpoint, error: &ureq::Error) -> Option<Error> {
     use std::io::ErrorKind;
     let message = match error {
         ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
-            format!("the request is invalid: {error}; check --addr and --idempotency-key")
+            format!(
+                "the request is invalid: {error}; check that --addr is one address, and any --idempotency-key"
+            )
         }
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => no_node_message(addr, error),
         ureq::Error::Io(io)

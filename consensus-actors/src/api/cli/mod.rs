@@ -12,6 +12,7 @@ mod dev;
 mod doctor;
 mod effects;
 mod endpoint;
+mod erase;
 mod export;
 mod flags;
 mod http;
@@ -129,6 +130,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Scan(options) => scan::scan(*options),
         OperatorVerb::Import(options) => import::import(&options),
         OperatorVerb::Export(options) => export::export(&options, None),
+        OperatorVerb::Erase(options) => erase::erase(&options),
         OperatorVerb::Events(options) => streams::events(options),
         OperatorVerb::Watch(options) => streams::watch(&options),
         OperatorVerb::Timers(verb) => effects::timers(verb),

@@ -22,6 +22,7 @@ use crate::{
         eventual::request::EventualOptions,
         named_call::NamedCall,
     },
+    node::health::status,
 };
 
 /// Once an answer is this long, it leaves out all replies but short ones.
@@ -33,6 +34,7 @@ const SHORT_REPLY_BYTES: usize = 1 << 10;
 struct Parameters {
     #[serde(default)]
     dry_run: bool,
+    fingerprints: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -55,7 +57,14 @@ struct RequestedCall<'a> {
 
 pub(super) async fn batch(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [name, ..], .. } = &request;
-    let Parameters { dry_run } = read_parameters(http, "?dry_run=true")?;
+    let Parameters { dry_run, fingerprints } = read_parameters(http, "?dry_run=true")?;
+    if let Some(expected) = fingerprints
+        && !status::fingerprints(node).iter().any(|own| expected.contains(own))
+    {
+        let message = "this is another cluster, or it was restored or created anew; it may lack \
+                       earlier batches, so check its states";
+        return Err(Error::new(Code::OtherCluster, message));
+    }
     if http.headers().contains_key("idempotency-key") {
         let message = "a batch has no idempotency key; give each call its `idempotency_key`";
         return Err(Error::new(Code::InvalidKey, message));

@@ -30,6 +30,7 @@ mod decisions;
 mod dev;
 mod effects;
 mod encoding;
+mod erasure;
 mod export;
 mod levels;
 mod lookup;

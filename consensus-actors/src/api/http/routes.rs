@@ -64,7 +64,8 @@ routes! {
     query_for_key():
         GET "/v1/groups/{group}/keys/{key}/queries/{name}", Some(Read) => calls::query(FOR_KEY);
     /// Applies up to 1,000 independent commands. With `dry_run`, only checks their arguments.
-    batch("dry_run"): POST "/v1/groups/{group}/batch", Some(Write) => batch::batch;
+    batch("dry_run", "fingerprints"):
+        POST "/v1/groups/{group}/batch", Some(Write) => batch::batch;
     /// Answers 200 while the process runs.
     livez(): GET "/livez", None => status::livez;
     /// Answers 200 while the node serves all its groups, or the given group or family.
@@ -220,6 +221,9 @@ routes! {
     /// Replaces the states that differ with those on the node `from`.
     repair_replicas("from", "key"):
         POST "/v1/groups/{group}/repair", Some(Operate) => replicas::repair;
+    /// Erases deleted values from all nodes' files. Repeat it with `cursor` until it is done.
+    erase("cursor", "skip_unhosted", "history_older_than"):
+        POST "/v1/erase", Some(Operate) => erasure::erase;
     /// Lists the snapshots on this node.
     list_snapshots(): GET "/v1/groups/{group}/snapshots", Some(Read) => snapshots::list;
     /// Takes a snapshot on this node, of a group or of all groups of a family.

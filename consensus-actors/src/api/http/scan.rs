@@ -4,7 +4,7 @@ use std::{ops::Bound, sync::Arc};
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
-use consensus_core::{Operation, Outcome};
+use consensus_core::Operation;
 use serde::Deserialize;
 
 use super::{Request, admin::roots, calls, deadline, levels, lookup, read_parameters};
@@ -22,7 +22,7 @@ use crate::{
     },
     net::access::{Intent, Reach},
     node::{Shared, access::authorization::authorize},
-    replicated::scan::{DELETES_AT_ONCE, EncodedPage, ScanPlan, check_deleted_prefix},
+    replicated::scan::{DELETES_AT_ONCE, EncodedPage, ScanPlan, check_deleted_prefix, partly_done},
 };
 
 /// The bytes before an operation for the empty key.
@@ -91,8 +91,6 @@ pub(super) async fn delete_prefix(request: Request) -> Result<HttpResponse> {
     for (key, _) in &page.items {
         deletes.push(calls::deletion(&request, Some(key), None)?);
     }
-    // The others may have succeeded.
-    let partly_done = |error: Error| error.with_outcome(Outcome::Unknown);
     for Replied { session: token, .. } in try_join_all(deletes).await.map_err(partly_done)? {
         session.add_token(token);
     }

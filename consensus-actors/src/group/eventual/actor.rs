@@ -10,7 +10,6 @@ use std::{
 };
 
 use actix::{Actor, ActorContext, Context, Handler, Message, MessageResult};
-use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Ticket, Time,
     codec::Encode,
@@ -270,11 +269,11 @@ impl Message for CloseWatches {
     type Result = ();
 }
 
-/// Requests all keys with their records.
-pub(crate) struct CopyRecords;
+/// Calls a function with the replica.
+pub(crate) struct Inspect(pub(crate) Box<dyn FnOnce(&Replica) + Send>);
 
-impl Message for CopyRecords {
-    type Result = Vec<(Bytes, Bytes)>;
+impl Message for Inspect {
+    type Result = ();
 }
 
 /// Requests a [`DataReport`], and announces the removal of a node.
@@ -358,12 +357,12 @@ impl Handler<CloseWatches> for EventualReplica {
     }
 }
 
-impl Handler<CopyRecords> for EventualReplica {
-    type Result = MessageResult<CopyRecords>;
+impl Handler<Inspect> for EventualReplica {
+    type Result = ();
 
-    fn handle(&mut self, _: CopyRecords, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, Inspect(read): Inspect, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
-        MessageResult(self.core.records())
+        read(&self.core);
     }
 }
 

@@ -14,12 +14,12 @@ use consensus_core::{
     NodeId, Outcome, Token,
     client::{self, Attempt, Attempted, Response},
     codec::{Decode, DecodeError, Encode},
-    eventual::{Answered, Failure, Input, RemoteAnswer, Request, Status},
+    eventual::{Answered, Failure, Input, RemoteAnswer, Replica, Request, Status},
 };
 use tokio::sync::oneshot;
 
 use super::{
-    actor::{CloseWatches, CopyRecords, EventualReplica, NotifyWhenIdle, Step, Wake},
+    actor::{CloseWatches, EventualReplica, Inspect, NotifyWhenIdle, Step, Wake},
     request::Addressee,
 };
 use crate::{
@@ -155,7 +155,17 @@ impl Inbox {
 
     /// Returns all keys with their records.
     pub(crate) async fn records(&self) -> Option<Vec<(Bytes, Bytes)>> {
-        self.actor.send(CopyRecords).await.ok()
+        self.inspect(Replica::records).await
+    }
+
+    /// Reads the replica on its actor. Returns `None` if that has ended.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Replica) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.actor.do_send(Inspect(Box::new(|replica| drop(answer.send(read(replica))))));
+        answered.await.ok()
     }
 }
 

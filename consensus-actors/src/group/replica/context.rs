@@ -43,6 +43,9 @@ pub(crate) trait ProtocolHandle: Send + Sync {
     /// Limits what the log keeps after the next snapshot.
     fn set_tail(&self, _: Tail) {}
 
+    /// Drops the entries up to an index that the log has kept for peers.
+    fn drop_tail(&self, _: Index) {}
+
     /// Passes on the keys that the node's owner has given it. Only PBFT has a use for them.
     fn set_keys(&self, _: KeyHistory) {}
 

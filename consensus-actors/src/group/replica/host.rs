@@ -66,7 +66,7 @@ const COMMANDS_AT_ONCE: usize = 64;
 
 /// The server of a group, and its connections to the node.
 pub(crate) struct ReplicaHost {
-    pub(super) context: ReplicaContext,
+    pub(crate) context: ReplicaContext,
     pub(crate) server: Server,
     /// The epoch of the span in the status.
     epoch: u64,
@@ -478,7 +478,12 @@ impl ReplicaHost {
         if !status.feed.publish(self.server.replica()) {
             return false;
         }
-        let is_due = self.watches.run(&status.feed, self.server.replica(), clock);
+        let is_due = self.watches.run(
+            &status.feed,
+            self.server.replica(),
+            clock,
+            self.context.kind.is_workflow(),
+        );
         self.step(now, Input::Watched);
         is_due
     }

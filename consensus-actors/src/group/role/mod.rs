@@ -19,7 +19,7 @@ use actix::{Actor, ActorFuture, AsyncContext, Context};
 use consensus_core::{
     Address, Effect, Effects, Input, LogProtocol, Status, Time, Token, WallTime,
     codec::{Decode, Encode},
-    internal::Tail,
+    internal::HasTail,
     pbft::Request,
     role::{Role, Seated, advance},
     server::ProtocolOutput,
@@ -76,8 +76,10 @@ pub(crate) trait HostedLog: LogProtocol<Config: Clone + Send> + Hosted {
         Input::Tick
     }
 
-    /// Limits what the log keeps after the next snapshot, if the protocol can run on disk.
-    fn set_tail(_: &mut Self::State, _: Tail) {}
+    /// Returns what keeps entries in memory for peers that lag, if the host can change that.
+    fn tail(_: &mut Self::State) -> Option<&mut dyn HasTail> {
+        None
+    }
 
     /// Creates the input that lets the time in the log pass, if the protocol itself sets that time.
     fn pace(_reached: WallTime, _slowdown_percent: u8) -> Option<Input<Self>> {

@@ -32,7 +32,13 @@ impl Watches {
     /// feed. To leave the replica time for other work, it stops after one slice of time, and a call
     /// after a pause goes on from there. Returns whether it must be called again: `false` once all
     /// queries have seen the present state.
-    pub(crate) fn run(&mut self, feed: &Feed, replica: &AnyReplica, clock: &NodeClock) -> bool {
+    pub(crate) fn run(
+        &mut self,
+        feed: &Feed,
+        replica: &AnyReplica,
+        clock: &NodeClock,
+        is_workflow: bool,
+    ) -> bool {
         let applied = replica.applied();
         let start = clock.now();
         let is_between_passes = self.last.is_none();
@@ -59,7 +65,9 @@ impl Watches {
                 break;
             }
         }
-        self.not_before = start + (clock.now().since(start) * 10).max(SPACING);
+        // A caller waits for the end of a run through a watch, and a run may take only milliseconds.
+        let spacing = if is_workflow { Duration::ZERO } else { SPACING };
+        self.not_before = start + (clock.now().since(start) * 10).max(spacing);
         true
     }
 }

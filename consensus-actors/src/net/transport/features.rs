@@ -47,10 +47,12 @@ pub(crate) enum Feature {
     Surveys,
     /// The node answers the question for its `phase1`.
     Quorums,
+    /// The node takes part in an erasure.
+    Erasure,
 }
 
 impl Feature {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -68,6 +70,7 @@ impl Feature {
         Self::RunningTransactions,
         Self::Surveys,
         Self::Quorums,
+        Self::Erasure,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -89,6 +92,7 @@ impl Feature {
             Self::RunningTransactions => "running-transactions",
             Self::Surveys => "surveys",
             Self::Quorums => "quorums",
+            Self::Erasure => "erasure",
         }
     }
 
@@ -105,7 +109,11 @@ impl Feature {
             | Self::Directory
             | Self::Regions => 0,
             Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs => 6,
-            Self::Quorums | Self::Surveys | Self::RunningTransactions | Self::SkippedEpochs => 8,
+            Self::Quorums
+            | Self::Surveys
+            | Self::RunningTransactions
+            | Self::SkippedEpochs
+            | Self::Erasure => 8,
         }
     }
 

@@ -114,6 +114,12 @@ pub(in crate::node) struct LocalCopy {
     piece_bytes: usize,
     /// `None` after the last piece, and after an error.
     stage: Option<Stage>,
+    _counted: Arc<()>,
+}
+
+/// Returns whether a backup has a copy on this node, which is in a file or will be written to one.
+pub(in crate::node) fn has_copies(node: &Shared) -> bool {
+    Arc::strong_count(&node.backup_peers.local_copies) > 1
 }
 
 enum Stage {
@@ -182,7 +188,12 @@ impl LocalCopy {
         } else {
             Stage::Unwritten(save, directory)
         };
-        Ok(Self { platform, piece_bytes: node.surroundings.limits.chunk_bytes, stage: Some(stage) })
+        Ok(Self {
+            platform,
+            piece_bytes: node.surroundings.limits.chunk_bytes,
+            stage: Some(stage),
+            _counted: Arc::clone(&node.backup_peers.local_copies),
+        })
     }
 
     /// Returns the length of the whole state, and its next piece. The first call writes the scratch

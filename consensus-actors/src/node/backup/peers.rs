@@ -58,6 +58,8 @@ pub(crate) struct BackupPeers {
     links: Links,
     pub(crate) pause: Arc<WritePause>,
     pub(crate) pins: super::copies::Pins,
+    /// Each copy of a state on this node holds a clone of this.
+    pub(super) local_copies: Arc<()>,
     decisions: Arc<AcceptorSets>,
     answers: Mutex<Option<mpsc::Sender<(NodeId, Message)>>>,
     /// Held while a backup looks for its cut.
@@ -81,6 +83,7 @@ impl BackupPeers {
             decisions,
             answers: Mutex::default(),
             pins: Default::default(),
+            local_copies: Arc::default(),
             turn: Default::default(),
         }
     }

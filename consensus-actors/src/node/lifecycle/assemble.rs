@@ -186,6 +186,7 @@ pub(crate) fn assemble(
         actor: runtime::start_actor(actor),
         surroundings,
         thread: deps.thread,
+        erasures: Default::default(),
         announced_changes: AnnouncedChanges::default(),
         stop_switch: StopSwitch::default(),
     });

@@ -27,6 +27,7 @@ use consensus_core::{
     sorted::SortedMap,
 };
 pub(crate) use hosting::sharding_id;
+pub(super) use replicas::remove_unused_seeds;
 pub(crate) use summary::unknown_region;
 use tokio::{
     sync::broadcast::{self, error::TryRecvError},

@@ -266,7 +266,7 @@ async fn remove_deleted_replicas(node: &Shared, directory: &LocalDirectory) {
 /// Frees the disk space of the seeds of regions that are deleted or have no replica on this node. A
 /// seed is a region's state from the backup from which the cluster was restored. A replica that
 /// moves here later gets its state from the leader instead.
-async fn remove_unused_seeds(node: &Shared, state: &Directory) {
+pub(in crate::node) async fn remove_unused_seeds(node: &Shared, state: &Directory) {
     let Some(seed) = &node.seed else { return };
     let map = state.regions();
     let elsewhere = map.regions.iter().filter(|(_, region)| region.replica_on(node.id).is_none());

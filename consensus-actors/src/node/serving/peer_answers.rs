@@ -13,6 +13,7 @@ use crate::{
         Shared,
         backup::copies::serve_copies,
         directory::upkeep,
+        erasure,
         health::{diagnosis, open_transactions::transactions_for_peer, overview::own_overview},
         hosting::quorums,
         membership::{approvals::has_approved, survey},
@@ -54,6 +55,7 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
             survey::probe_own_disk(&node).await;
             reply_to.send(&());
         }
+        Question::Erase(step) => reply_to.send(&erasure::serve(&node, step)),
         Question::AnnouncedChanges => reply_to.send(&node.announced_changes.list()),
         Question::NotRunning(ids) => reply_to.send(&node.transactions.running.exclude_from(ids)),
         Question::Diagnosis => send_json(reply_to, &diagnosis::of_node(&node).await),

@@ -195,15 +195,20 @@ impl SagaStore {
         self.ended_order.push_back(saga);
         while self.ended_order.len() > ENDED_MAX || self.ended_bytes > ENDED_BYTES_MAX {
             let Some(oldest) = self.ended_order.pop_front() else { break };
-            self.past.forget(oldest);
-            let Some(ended) = self.ended.remove(&oldest) else { continue };
-            self.ended_bytes = self.ended_bytes.saturating_sub(ended.ending.approx_size());
-            if let Some(now) = self.now
-                && !ended.was_step
-            {
-                let ended_at = if ended.ended_at == 0 { now } else { ended.ended_at };
-                self.start_keys.keep(oldest, ended.print, ended_at);
-            }
+            self.forget_result(oldest, self.now);
+        }
+    }
+
+    /// Keeps only the start key of a saga that was taken off `ended_order`.
+    fn forget_result(&mut self, saga: SagaId, now: Option<u64>) {
+        self.past.forget(saga);
+        let Some(ended) = self.ended.remove(&saga) else { return };
+        self.ended_bytes = self.ended_bytes.saturating_sub(ended.ending.approx_size());
+        if let Some(now) = now
+            && !ended.was_step
+        {
+            let ended_at = if ended.ended_at == 0 { now } else { ended.ended_at };
+            self.start_keys.keep(saga, ended.print, ended_at);
         }
     }
 
@@ -424,6 +429,15 @@ impl StateMachine for SagaStore {
         let waiting = self.covers.keys().copied().filter(|saga| self.families.is_waiting(*saga));
         self.ledger.begin_new_cluster(first, waiting.collect());
         self.wishes.clear();
+    }
+
+    fn on_history_dropped(&mut self, before: WallTime, now: WallTime) {
+        while let Some(oldest) = self.ended_order.front().copied()
+            && self.ended.get(&oldest).is_none_or(|ended| ended.ended_at < before.0)
+        {
+            self.ended_order.pop_front();
+            self.forget_result(oldest, Some(now.0));
+        }
     }
 
     fn keys_kept(&self, now: WallTime) -> usize {

@@ -30,6 +30,7 @@
 //! are refused, reads continue, and writes are accepted again when there is space. Any other
 //! failure of a write or a sync ends the process.
 
+mod erasure;
 mod files;
 mod local_files;
 mod parking;

@@ -126,6 +126,16 @@ impl Parking {
         }
     }
 
+    /// Lists the files of the groups that are hosted again, or deleted. No later marker names them.
+    pub(super) fn files_of_hosted(&self, data: &DiskPath) -> io::Result<Vec<String>> {
+        let mut names = data.list()?;
+        names.retain(|name| {
+            let is_its_file = |group: &GroupId| name.starts_with(&file_prefix(*group));
+            name.starts_with(FILE_PREFIX) && !self.unhosted.keys().any(is_its_file)
+        });
+        Ok(names)
+    }
+
     /// Notes that a group is hosted or deleted, so that it looks after its records itself.
     pub(super) fn exclude(&mut self, group: GroupId) {
         self.unhosted.remove(&group);
@@ -166,7 +176,11 @@ fn read_marker(record: &[u8]) -> Option<u64> {
 }
 
 fn file_name(group: GroupId, checksum: u64) -> String {
-    format!("{FILE_PREFIX}{:016x}-{checksum:016x}", group.0)
+    format!("{}{checksum:016x}", file_prefix(group))
+}
+
+fn file_prefix(group: GroupId) -> String {
+    format!("{FILE_PREFIX}{:016x}-", group.0)
 }
 
 /// Writes the file on a worker, since the other groups must not wait for it.

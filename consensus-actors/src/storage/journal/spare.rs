@@ -154,6 +154,8 @@ impl Spare {
         self.end_pauses();
         let file = self.preparation.take().and_then(Preparation::wait);
         if file.is_none() || length != self.length {
+            // It may be a released file that still has its records.
+            fs::remove_file(&self.path).ok();
             self.released.delete_all();
             return None;
         }

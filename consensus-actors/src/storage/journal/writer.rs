@@ -4,6 +4,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use consensus_core::{
     GroupId, Token,
+    internal::seal_segment,
     journal::{Journal, JournalError},
 };
 use tokio::time::Instant;
@@ -88,6 +89,16 @@ impl Writer {
         Ok(())
     }
 
+    /// Commits the staged records, and has all later ones go to a new segment. Returns its number.
+    ///
+    /// # Errors
+    /// Those of [`Self::commit`].
+    pub(super) fn seal(&mut self) -> Result<u64, JournalError> {
+        self.commit()?;
+        let sealed = seal_segment(&mut self.journal);
+        self.report_error(sealed)
+    }
+
     /// Releases the records of a group before `before`.
     ///
     /// # Errors
@@ -109,7 +120,7 @@ impl Writer {
         self.journal.stats().segments
     }
 
-    fn report_error(&mut self, result: Result<(), JournalError>) -> Result<(), JournalError> {
+    fn report_error<T>(&mut self, result: Result<T, JournalError>) -> Result<T, JournalError> {
         if let Err(error) = &result
             && !matches!(error, JournalError::Full)
         {

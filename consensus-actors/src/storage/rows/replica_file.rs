@@ -293,6 +293,8 @@ impl ReplicaFile {
             return Ok(Rewritten::Partly);
         }
         let view = rewrite.target.view()?;
+        // All rows have been read, so a file that was set aside is not the last copy of any.
+        self.path_of_damaged().remove_if_present().map_err(unavailable)?;
         self.publish()?;
         *lock(&self.open) = Some(rewrite.target);
         Ok(Rewritten::Wholly(view))

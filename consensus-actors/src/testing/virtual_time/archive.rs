@@ -14,10 +14,13 @@ use consensus_core::{
 
 use super::{name_list::NameList, platform::paused};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::{
+        known_bugs::{ErasureBug, KnownBug},
+        sync::lock,
+    },
     group::hosted::HostedType,
     storage::snapshots::{
-        Archive, OnRestored, Open, Reports, Restore, SnapshotJob, SnapshotListener,
+        Archive, EraseBefore, OnRestored, Open, Reports, Restore, SnapshotJob, SnapshotListener,
     },
     surroundings::{Job, Workers},
     testing::memory_cluster::shared_disk::snapshot_disks,
@@ -89,6 +92,11 @@ fn snapshot_stays_while_it_is_read() {
         assert_eq!(*lock(&listed.0), [2, 3]);
         run_jobs();
 
+        // Nor does an erasure remove a snapshot from which a restart would begin.
+        archive.do_send(SnapshotJob(group, Order::Prune { used: vec![second.id()] }));
+        archive.send(EraseBefore(group, Index(3))).await.unwrap().unwrap();
+        assert_eq!(*lock(&listed.0), [2, 3], "a snapshot in use is erased");
+
         prune().await.unwrap();
         assert_eq!(*lock(&listed.0), [3]);
     });
@@ -98,5 +106,12 @@ fn snapshot_stays_while_it_is_read() {
 #[should_panic(expected = "the replica stops")]
 fn replica_would_stop_if_its_snapshot_were_pruned() {
     KnownBug::put_back(Some(KnownBug::SnapshotPrunedWhileRead));
+    snapshot_stays_while_it_is_read();
+}
+
+#[test]
+#[should_panic(expected = "a snapshot in use is erased")]
+fn erasure_would_remove_a_snapshot_in_use() {
+    KnownBug::put_back(Some(KnownBug::OfErasure(ErasureBug::UsedSnapshotRemoved)));
     snapshot_stays_while_it_is_read();
 }

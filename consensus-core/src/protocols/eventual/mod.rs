@@ -39,6 +39,7 @@ mod checkpoint;
 mod completeness;
 mod counter;
 mod counting;
+pub(crate) mod erasure;
 mod execution;
 mod field;
 pub(crate) mod field_types;

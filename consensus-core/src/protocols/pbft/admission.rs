@@ -103,6 +103,7 @@ impl State {
                 Some(
                     GroupCommand::DemandDecision { .. }
                     | GroupCommand::JumpNumbers
+                    | GroupCommand::DropExpired { history_age: None }
                     | GroupCommand::ScopedTransaction(..),
                 ) => is_replica && self.pace.is_some(),
                 Some(GroupCommand::KeyLifetime(lifetime)) => {
@@ -112,6 +113,7 @@ impl State {
                     GroupCommand::Advance { .. }
                     | GroupCommand::PassOver { .. }
                     | GroupCommand::Repair(_)
+                    | GroupCommand::DropExpired { history_age: Some(_) }
                     | GroupCommand::HandOver(_),
                 ) => false,
             }

@@ -102,6 +102,13 @@ impl HasTail for State {
     fn set_tail(&mut self, tail: Tail) {
         self.config.set_tail(tail);
     }
+
+    fn drop_tail(&mut self, last: Index) {
+        let last = last.min(self.snapshots.covered());
+        if last > self.log.base() {
+            self.compact_log(last);
+        }
+    }
 }
 
 impl State {

@@ -300,4 +300,8 @@ impl HasTail for State {
     fn set_tail(&mut self, tail: Tail) {
         self.log.set_tail(tail);
     }
+
+    fn drop_tail(&mut self, last: Index) {
+        self.log.drop_tail(last);
+    }
 }

@@ -231,6 +231,18 @@ impl Tables {
         self.events.push(event);
     }
 
+    /// Drops the first events, as far as they are from before a time. Returns false if others of that
+    /// age remain. After a merge, they may lie behind younger ones.
+    pub(crate) fn drop_events_before(&mut self, time: WallTime) -> bool {
+        let is_old = |event: &Item| event.time() < time;
+        while self.events.first().is_some_and(is_old)
+            && let Some(oldest) = self.events.pop_first()
+        {
+            self.numbers.dropped = oldest.revision();
+        }
+        !self.events.iter().any(is_old)
+    }
+
     /// Returns the next events of a key, or of all keys.
     pub fn read_events(&self, key: Option<&str>, start: Start) -> EventPage {
         self.read_events_within(Layout::Hash, &Span::default(), key, start)

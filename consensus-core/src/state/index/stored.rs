@@ -132,6 +132,16 @@ impl StoredIndexes {
         }
     }
 
+    pub(crate) fn has_obsolete(&self) -> bool {
+        !self.obsolete.is_empty()
+    }
+
+    /// Names an index that may have entries which it can no longer find.
+    pub(crate) fn unstable(&self) -> Option<&'static str> {
+        let unstable = self.indexes.tables.iter().find(|table| table.unstable_key.is_some())?;
+        Some(unstable.definition.name)
+    }
+
     /// Deletes up to `limit` rows of an obsolete index. Returns false if there is no such index.
     pub(crate) fn delete_obsolete(&mut self, limit: usize) -> bool {
         let Some(Obsolete { number, next_entry }) = self.obsolete.pop() else { return false };

@@ -216,6 +216,8 @@ pub trait AnyState: Any + Send {
     fn contains(&self, key: &str) -> bool;
     /// Prepares the state for a new cluster, whose log begins after this index.
     fn enter_cluster(&mut self, first: u64);
+    /// Drops what the state remembers of work that has ended before a time.
+    fn drop_history(&mut self, _before: WallTime, _now: WallTime) {}
     /// Copies the state, or at least these parts of it.
     fn copy(&self, parts: Option<&Parts>) -> Box<dyn AnyState>;
     /// Swaps two states of one type.
@@ -365,6 +367,10 @@ impl<S: StateMachine> AnyState for S {
 
     fn enter_cluster(&mut self, first: u64) {
         self.on_new_cluster(first);
+    }
+
+    fn drop_history(&mut self, before: WallTime, now: WallTime) {
+        self.on_history_dropped(before, now);
     }
 
     fn copy(&self, parts: Option<&Parts>) -> Box<dyn AnyState> {

@@ -34,6 +34,9 @@ const TRANSACTION_TAG: u8 = 4;
 /// The maximum number of fields in [`GroupCommand::Raise`]; no struct has so many.
 const FIELDS_MAX: usize = 1 << 16;
 
+/// The first version of the framework that knows [`GroupCommand::DropExpired`].
+pub(super) const DROP_EXPIRED_FROM: u32 = 8;
+
 /// A command of the framework itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -83,6 +86,13 @@ pub enum GroupCommand {
     /// An entry of a transaction whose idempotency key belongs to one of its states.
     #[doc(hidden)]
     ScopedTransaction(TransactionCommand, KeyTask),
+    /// Removes the idempotency keys and sessions that have expired, with their replies. Otherwise
+    /// they stay until the next key or session is added.
+    #[doc(hidden)]
+    DropExpired {
+        /// If set, also removes the events and the ended sagas that are older than this.
+        history_age: Option<Duration>,
+    },
 }
 
 impl GroupCommand {
@@ -222,6 +232,12 @@ impl Encode for GroupCommand {
                 out.extend_from_slice(&to_compact(step));
             }
             Self::JumpNumbers => out.push(17),
+            Self::DropExpired { history_age } => {
+                out.push(18);
+                if let Some(age) = history_age {
+                    put_u64(out, age.as_millis().try_into().unwrap_or(u64::MAX));
+                }
+            }
             Self::Transaction(command) => {
                 out.push(TRANSACTION_TAG);
                 command.encode(out);
@@ -269,6 +285,10 @@ impl Decode for GroupCommand {
             }
             RepairStep::TAG => from_compact(&std::mem::take(input), "repair").map(Self::Repair),
             17 => Ok(Self::JumpNumbers),
+            18 if input.is_empty() => Ok(Self::DropExpired { history_age: None }),
+            18 => {
+                Ok(Self::DropExpired { history_age: Some(Duration::from_millis(take_u64(input)?)) })
+            }
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

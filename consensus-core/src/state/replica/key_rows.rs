@@ -155,6 +155,11 @@ impl KeyRows {
         summary.oldest = oldest.unwrap_or_default();
     }
 
+    /// Returns the numbers of the expired records that still have rows.
+    pub(super) fn expired(&self) -> Range<u64> {
+        self.summary.deleted_before..self.summary.numbers.start
+    }
+
     /// Deletes the rows of up to `limit` expired records. Returns false if there were none.
     pub(super) fn delete_expired(&mut self, limit: u64) -> bool {
         let start = self.summary.deleted_before;

@@ -16,6 +16,7 @@ use std::{
     borrow::Cow,
     collections::BTreeMap,
     io::{self, Write},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -415,6 +416,12 @@ impl Keys {
     pub(super) fn head(&self) -> KeyHead {
         let KeyTable::Disk(rows) = &self.log else { return KeyHead::default() };
         KeyHead { summary: rows.summary.clone(), long_replies: self.long_replies.clone() }
+    }
+
+    /// Returns the numbers of the expired keys that still have rows.
+    pub(super) fn expired_rows(&self) -> Range<u64> {
+        let KeyTable::Disk(rows) = &self.log else { return 0..0 };
+        rows.expired()
     }
 
     /// Deletes the rows of up to `limit` expired keys. Returns false if there were none.

@@ -613,6 +613,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
+    /// Replies with the index of the entry, or with `None` if some old events had to stay.
+    fn drop_expired(&mut self, history_age: Option<Duration>) -> Reply {
+        self.expire_keys();
+        self.sessions.expire(self.now);
+        let mut is_complete = true;
+        if let Some(age) = history_age {
+            let oldest_kept = keys::earlier(self.now, age);
+            is_complete = self.effects.drop_events_before(oldest_kept);
+            self.machine.drop_history(oldest_kept, self.now);
+        }
+        encode_reply(&mut self.scratch, &is_complete.then_some(self.applied.0), true)
+    }
+
     #[inline(never)]
     fn execute_group_command(&mut self, command: GroupCommand) -> Reply {
         match command {
@@ -663,6 +676,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 encode_reply(&mut self.scratch, &(), true)
             }
             GroupCommand::JumpNumbers => self.jump_numbers(),
+            GroupCommand::DropExpired { history_age } => self.drop_expired(history_age),
             GroupCommand::DemandDecision { id, expires } => self.answer_demand(id, expires),
             GroupCommand::Effect(command) => self.execute_effect_command(command),
             GroupCommand::Transaction(command) => self.execute_transaction(command, None),

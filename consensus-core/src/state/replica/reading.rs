@@ -6,6 +6,7 @@ use super::{
     AnyState, Commands, KEYS_STAY_FROM, Read, Replica,
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
+    group_command::DROP_EXPIRED_FROM,
     group_command::{GroupCommand, MARK},
     keys::{KEY_SETTINGS_FROM, earlier},
     mutant::Mutant,
@@ -61,6 +62,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             Some(Ok(GroupCommand::DemandDecision { .. })) if !self.knows_demands() => {
                 return Err("not all members of the group know demands yet".to_owned());
+            }
+            Some(Ok(GroupCommand::DropExpired { .. }))
+                if self.versions.framework < DROP_EXPIRED_FROM =>
+            {
+                return Err("not all members of the group know erasure yet".to_owned());
             }
             Some(Ok(GroupCommand::JumpNumbers)) if !self.knows_number_jump() => {
                 return Err("not all members of the group know jumps of numbers yet".to_owned());
@@ -224,6 +230,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             GroupCommand::KeyLifetime(_)
             | GroupCommand::Advance { .. }
             | GroupCommand::JumpNumbers
+            | GroupCommand::DropExpired { .. }
             | GroupCommand::DemandDecision { .. }
             | GroupCommand::Effect(_) => {}
             GroupCommand::Transaction(command) | GroupCommand::ScopedTransaction(command, _) => {

@@ -107,10 +107,14 @@ impl Sessions {
         }
     }
 
+    pub(super) fn expire(&mut self, now: WallTime) {
+        self.table.retain(|_, session| now.since(session.last_active) <= SESSION_LIFETIME);
+    }
+
     /// Opens a session for the entry at `index`, and removes the sessions that have expired by
     /// `now`.
     pub(super) fn open(&mut self, index: Index, now: WallTime) -> SessionId {
-        self.table.retain(|_, session| now.since(session.last_active) <= SESSION_LIFETIME);
+        self.expire(now);
         if self.table.len() >= SESSIONS_MAX {
             let idlest = self.table.iter().min_by_key(|(id, session)| (session.last_active, **id));
             if let Some(idlest) = idlest.map(|(id, _)| *id) {

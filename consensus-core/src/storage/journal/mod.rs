@@ -248,10 +248,7 @@ impl<D: Disk> Journal<D> {
     pub fn commit(&mut self) -> Result<(), JournalError> {
         self.check()?;
         while let Some(batch) = self.staging.first() {
-            if let Some(torn) = &self.torn {
-                torn.clear(&mut self.disk).map_err(|error| self.on_disk_error(error))?;
-                self.torn = None;
-            }
+            self.clear_torn_batch()?;
             if batch.starts_segment {
                 self.begin_segment()?;
             }
@@ -317,6 +314,25 @@ impl<D: Disk> Journal<D> {
     /// Closes the journal and returns its disk. Staged records are lost.
     pub fn into_disk(self) -> D {
         self.disk
+    }
+
+    /// Commits the staged records, and has all later ones go to a new segment. Returns its number.
+    pub(crate) fn seal(&mut self) -> Result<u64, JournalError> {
+        self.commit()?;
+        self.clear_torn_batch()?;
+        if self.tail.as_ref().is_some_and(|tail| tail.offset > segment::HEADER_BYTES) {
+            self.begin_segment()?;
+            self.remove_released()?;
+        }
+        Ok(self.tail.as_ref().map_or(self.next_segment, |tail| tail.number))
+    }
+
+    fn clear_torn_batch(&mut self) -> Result<(), JournalError> {
+        if let Some(torn) = &self.torn {
+            torn.clear(&mut self.disk).map_err(|error| self.on_disk_error(error))?;
+            self.torn = None;
+        }
+        Ok(())
     }
 
     /// Creates the next segment; the current one is then complete.

@@ -269,6 +269,21 @@ impl<D: Disk> Store<D> {
         }
     }
 
+    /// Removes the files of all snapshots before `first`, also of damaged and unfinished ones. No
+    /// snapshot may be written meanwhile.
+    pub(crate) fn remove_before(&mut self, first: Index) -> Result<(), DiskError> {
+        self.receiving.take_if(|receiving| receiving.id.index < first);
+        let kept = Vec::from_iter(self.whole.keys().copied().filter(|id| id.index >= first));
+        self.prune(0, &kept)?;
+        for file in self.disk.list()? {
+            let Some((digits, _)) = file.split_once('-') else { continue };
+            if u64::from_str_radix(digits, 16).is_ok_and(|index| index < first.0) {
+                self.disk.remove(&file)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes all snapshots except the newest `keep` and those in `used`.
     ///
     /// # Errors

@@ -24,6 +24,8 @@ use crate::{
 pub(super) struct Destination {
     pub(super) nodes: Vec<Endpoint>,
     pub(super) cluster: String,
+    /// They tell the cluster from others of its name. An earlier release has none.
+    pub(super) fingerprints: Vec<String>,
     /// The id of the only node to call. An eventual group recognizes a repeat reliably only there.
     pub(super) only_node: Option<u64>,
     pub(super) signature: Signature,
@@ -51,6 +53,7 @@ impl Destination {
             key_lifetime: shortest_key_lifetime(&diagnoses, name),
             room: KeyRoom::of(&status, &diagnoses, name),
             cluster: status.cluster,
+            fingerprints: status.fingerprints,
         })
     }
 }

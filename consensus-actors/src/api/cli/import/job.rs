@@ -47,12 +47,13 @@ impl Tally {
 }
 
 /// The content of the progress file.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Progress {
     /// The SHA-256 of the input.
     input: String,
     /// All else that a later run must have in common with this one.
     task: serde_json::Value,
+    fingerprints: Vec<String>,
     /// The outcomes of all lines up to this one are known.
     last_done_line: u64,
     tally: Tally,
@@ -118,6 +119,7 @@ impl<'a> Job<'a> {
                 "--encoding": format.encoding.map(|encoding| encoding.name()),
                 "--repeatable": options.repeatable,
             }),
+            fingerprints: destination.fingerprints.clone(),
             ..Progress::default()
         };
         let path = path_with(options, ".progress");
@@ -250,11 +252,7 @@ fn continued(saved: &[u8], fresh: &Progress) -> Result<Progress, String> {
         .map_err(|error| format!("it is no progress file ({error}); {ADVICE}"))?;
     // If no command has run, the corrected import can begin anew.
     if !saved.has_run && saved.sent.is_none() {
-        return Ok(Progress {
-            input: fresh.input.clone(),
-            task: fresh.task.clone(),
-            ..Progress::default()
-        });
+        return Ok(fresh.clone());
     }
     if saved.input != fresh.input {
         return Err(format!(
@@ -267,6 +265,15 @@ fn continued(saved: &[u8], fresh: &Progress) -> Result<Progress, String> {
         if former != value {
             return Err(format!("this import began with {name} {former}, so keep that; {ADVICE}"));
         }
+    }
+    let are_comparable = !saved.fingerprints.is_empty() && !fresh.fingerprints.is_empty();
+    if are_comparable && !saved.fingerprints.iter().any(|known| fresh.fingerprints.contains(known))
+    {
+        return Err(
+            "the cluster was restored or created anew, and may lack lines that are done; see \
+                    docs/import.md#after-a-crash"
+                .to_owned(),
+        );
     }
     Ok(saved)
 }

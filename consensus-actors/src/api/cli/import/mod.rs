@@ -181,9 +181,14 @@ fn survey(options: &Import, destination: &Destination, last_done_line: u64) -> R
     let mut input = Input::open(&options.file, &options.format, &destination.signature)?;
     let mut room = destination.room.clone();
     let mut total = 0;
+    let mut has_long_row = false;
     let mut ticker = Ticker::new();
     while let Some(line) = input.next_line()? {
         total += 1;
+        if !has_long_row && line.text.trim_end().contains(['\r', '\n']) {
+            has_long_row = true;
+            warn(format_args!("note: a quoted cell in line {} spans several lines", line.number));
+        }
         if let Ok(call) = &line.call
             && line.number > last_done_line
         {

@@ -69,6 +69,7 @@ impl Mode {
 pub(super) struct Sender<'a> {
     options: &'a Import,
     nodes: Vec<Connection<'a>>,
+    fingerprints: String,
     headers: Vec<(&'static str, String)>,
     /// The number of the node that gets the requests.
     current: AtomicUsize,
@@ -121,6 +122,7 @@ impl<'a> Sender<'a> {
         Self {
             options,
             nodes: destination.nodes.iter().map(connect).collect(),
+            fingerprints: destination.fingerprints.join(","),
             headers,
             current: AtomicUsize::new(0),
             batch_lines: AtomicUsize::new(BATCH_CALLS_MAX),
@@ -265,7 +267,10 @@ impl<'a> Sender<'a> {
         }
         body.push_str("]}");
         let path = http::path(&["v1", "groups", &self.options.group, "batch"]);
-        let path = format!("{path}?dry_run={}", matches!(mode, Mode::DryRun));
+        let mut path = format!("{path}?dry_run={}", matches!(mode, Mode::DryRun));
+        if !self.fingerprints.is_empty() {
+            path.extend(["&fingerprints=", &self.fingerprints]);
+        }
         match serde_json::from_str(&self.post(node, &path, None, &body)?) {
             Ok(BatchAnswer { results }) if results.len() == calls.len() => Ok(results),
             Ok(_) | Err(_) => Err(without_answer(node, "it is not that of a node")),

@@ -105,6 +105,8 @@ pub(super) enum OperatorVerb {
     /// Lists the keys in which the replicas of a group differ, or repairs them.
     #[command(subcommand)]
     Replicas(super::replicas::ReplicasVerb),
+    /// Removes all deleted and overwritten values from the files of all nodes.
+    Erase(super::erase::Erase),
     /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
     /// Saves, checks and restores a backup of all groups.

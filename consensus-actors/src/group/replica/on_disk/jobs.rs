@@ -177,6 +177,7 @@ impl ReplicaHost {
             let saved = checkpoint.saved.clone();
             disk.checkpoint = Some(checkpoint);
             self.answer_snapshot_request(Some(saved));
+            self.rewrite_if_requested();
         }
     }
 

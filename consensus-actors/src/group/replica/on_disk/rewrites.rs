@@ -1,9 +1,10 @@
-//! Decides when the file of a replica is rewritten: if it has much free space, or the old format.
+//! Decides when the file of a replica is rewritten: if it has much free space or the old format, or
+//! if an erasure asks for it.
 
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::Time;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::jobs::FileJob;
 use crate::{
@@ -23,12 +24,33 @@ pub(super) struct Rewrites {
     /// When the present rewrite began, and the node's permit for it.
     running: Option<(Time, OwnedSemaphorePermit)>,
     not_before: Time,
+    /// The erasures that wait for the next rewrite.
+    requests: Vec<oneshot::Sender<()>>,
+    /// Those that had asked before the present one began.
+    earlier_requests: Vec<oneshot::Sender<()>>,
 }
 
 impl ReplicaHost {
     /// Returns whether no member of the group can go back to a release that knows only format 1.
     pub(super) fn knows_chained_rows(&self) -> bool {
         self.server.rules().versions().framework >= CHAINED_ROWS_FROM
+    }
+
+    /// Reports to `done` when the file has been replaced by one without the leftovers of earlier
+    /// checkpoints. Drops it if the replica loses its rows first.
+    pub(crate) fn request_rewrite(&mut self, done: oneshot::Sender<()>) {
+        let Some(disk) = &mut self.on_disk else { return };
+        disk.rewrites.requests.push(done);
+        disk.rewrites.not_before = Time::ZERO;
+        self.rewrite_if_requested();
+    }
+
+    /// A rewrite cannot begin after a spill, so a busy replica must try right after a checkpoint.
+    pub(super) fn rewrite_if_requested(&mut self) {
+        if self.on_disk.as_ref().is_some_and(|disk| !disk.rewrites.requests.is_empty()) {
+            let file_bytes = self.publish_storage();
+            self.rewrite_if_due(self.now(), file_bytes);
+        }
     }
 
     pub(super) fn rewrite_if_due(&mut self, now: Time, file_bytes: u64) {
@@ -41,12 +63,14 @@ impl ReplicaHost {
             Some(stored) => file_bytes > SIZE_FACTOR_MAX * stored + overhead,
             None => knows_chained_rows,
         };
-        if is_due
+        disk.rewrites.requests.retain(|done| !done.is_closed());
+        if (is_due || !disk.rewrites.requests.is_empty())
             && disk.jobs.problem().is_none()
             && now >= disk.rewrites.not_before
             && let Ok(permit) = Arc::clone(&disk.resources.rewrites).try_acquire_owned()
         {
             disk.rewrites.running = Some((now, permit));
+            disk.rewrites.earlier_requests = std::mem::take(&mut disk.rewrites.requests);
             self.add_job(FileJob::Rewrite { is_first_step: true });
         }
     }
@@ -74,9 +98,17 @@ impl ReplicaHost {
         {
             rows.on_rewritten(view);
             tracing::info!(group = %self.context.name, "the file of rows was rewritten");
+            for done in disk.rewrites.earlier_requests.drain(..) {
+                done.send(()).ok();
+            }
         }
-        if let Some((began, _permit)) = disk.rewrites.running.take() {
-            disk.rewrites.not_before = now + PAUSE_MIN.max(PAUSE_FACTOR * now.since(began));
+        let rewrites = &mut disk.rewrites;
+        rewrites.requests.append(&mut rewrites.earlier_requests);
+        if let Some((began, _permit)) = rewrites.running.take() {
+            let took = now.since(began);
+            let is_awaited = !rewrites.requests.is_empty();
+            let pause = if is_awaited { took } else { PAUSE_MIN.max(PAUSE_FACTOR * took) };
+            rewrites.not_before = now + pause;
         }
     }
 }

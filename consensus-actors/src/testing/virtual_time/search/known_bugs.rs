@@ -279,6 +279,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::UnhostedGroupKeepsJournal | KnownBug::FieldTypesForgotten => false,
         // `workflows/rules.rs` shows these.
         KnownBug::OfWorkflows(_) => false,
+        // `erasure/rules.rs` shows these.
+        KnownBug::OfErasure(_) => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

@@ -20,6 +20,7 @@
 //! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
 //! In a few others, callers overload the cluster, and its services hang (`overload/`).
 //! In a few others, the callers run workflows (`workflows/`).
+//! In a few others, the operator erases deleted values (`erasure/`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
@@ -29,6 +30,7 @@ mod callers;
 mod coverage;
 mod desks;
 mod divergence;
+mod erasure;
 mod exports;
 mod key_mistakes;
 mod known_bugs;
@@ -91,6 +93,9 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     }
     if service.plan.has_workflows {
         return workflows::play(&service, &mut random).await;
+    }
+    if service.plan.has_people {
+        return erasure::play(service, &mut random).await;
     }
     if service.plan.is_lean {
         return long_run::play(&service, &mut random).await;

@@ -114,6 +114,8 @@ pub(super) struct Plan {
     pub(super) has_name_list: bool,
     pub(super) has_trips: bool,
     pub(super) has_workflows: bool,
+    /// Whether the nodes host the families whose values are erased.
+    pub(super) has_people: bool,
     /// Whether a lean cluster hosts the program whose replicas diverge.
     pub(super) has_meters: bool,
     /// If set, a lean cluster has the real timing, and hosts the program for overload.
@@ -245,6 +247,7 @@ impl Plan {
             has_name_list: false,
             has_trips: false,
             has_workflows: false,
+            has_people: false,
             has_meters: false,
             bottlenecks: None,
             has_leases: false,
@@ -293,6 +296,9 @@ impl Plan {
         }
         if turn % 16 == 12 && !protocol.is_byzantine() {
             return super::workflows::choose_plan(protocol, random);
+        }
+        if turn % 16 == 14 {
+            return super::erasure::choose_plan(protocol, random);
         }
         let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
         let mut plan = if is_long {

@@ -23,6 +23,7 @@ use consensus_core::{
 
 use super::{
     desks::Desks,
+    erasure::People,
     overload::market::{self, Market, Suppliers},
     payments::{self, CHARGE, INVOICE, Provider, Report},
     plan::Plan,
@@ -366,6 +367,7 @@ pub(super) struct Handles {
     pub(super) sagas: Option<Sagas>,
     pub(super) market: Option<Market>,
     pub(super) theatre: Option<Theatre>,
+    pub(super) people: Option<People>,
 }
 
 /// Hosts everything, as the `main` of a program would.
@@ -386,6 +388,7 @@ pub(super) async fn host(
             sagas: None,
             market: None,
             theatre: None,
+            people: None,
         }
     } else {
         host_bank(node, release, Arc::clone(&outside)).await?
@@ -397,6 +400,9 @@ pub(super) async fn host(
     if plan.bottlenecks.is_some() {
         let suppliers = lock(&outside).suppliers.clone();
         handles.market = Some(market::host(node, suppliers).await?);
+    }
+    if plan.has_people && !release.lacks_family {
+        handles.people = Some(People::host(node, release).await?);
     }
     if plan.has_name_list {
         handles.names = Some(node.host::<NameList>(NAMES).await?);
@@ -471,6 +477,7 @@ async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Resu
         sagas: None,
         market: None,
         theatre: None,
+        people: None,
     })
 }
 

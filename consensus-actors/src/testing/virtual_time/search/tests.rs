@@ -174,6 +174,11 @@ fn seed_with_workflows_passes() {
 }
 
 #[test]
+fn seed_with_erasures_passes() {
+    check_seeds(first_seed_with(|plan| plan.has_people && plan.nodes == 3));
+}
+
+#[test]
 fn soak_seed_with_a_long_run_passes() {
     check_seeds(first_seed_with(|plan| plan.is_lean && plan.nodes == 3 && plan.has_trips));
 }

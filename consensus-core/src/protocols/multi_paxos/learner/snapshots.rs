@@ -127,6 +127,12 @@ impl HasTail for MultiPaxos {
             learner.config.set_tail(tail);
         }
     }
+
+    fn drop_tail(&mut self, last: Index) {
+        if let Some(Role::Learner(learner)) = self.role_mut(LEARNER) {
+            learner.slots.forget(last.min(learner.snapshots.covered()));
+        }
+    }
 }
 
 impl Learner {

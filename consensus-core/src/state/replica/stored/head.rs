@@ -188,7 +188,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let has_advanced = (is_checking && states.check_further(limit))
             || states.build_indexes_further(limit)
             || states.indexes.delete_obsolete(limit)
-            || (is_raised && states.convert_further(limit));
+            || (is_raised && states.convert_further(limit))
+            || states.sample_further();
         has_deleted_keys || has_advanced
     }
 

@@ -14,7 +14,7 @@ mod encoding;
 pub(crate) mod head;
 mod invariants;
 pub(crate) mod prediction;
-mod upkeep;
+pub(crate) mod upkeep;
 
 use std::{
     collections::BTreeMap,

@@ -1,17 +1,46 @@
 //! The passes over all states on disk. They change no state, so each replica runs them at its own
 //! pace, in short steps between entries. A checkpoint stores how far they have written.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::{StoredStates, index_values};
 use crate::state::{
     divergence::StateDigest,
-    replica::{AnyState, size_sample::SizeSample},
+    replica::{AnyReplica, AnyState, size_sample::SizeSample},
     rows::key_text,
 };
 
 /// A step ends after so many bytes of rows, even if it has not reached its number of rows.
 const STEP_BYTES: usize = 1 << 20;
+
+/// The rows of a replica on disk that may hold values which no state has any more.
+#[derive(Debug)]
+pub struct StaleRows {
+    /// The numbers of the expired idempotency keys that still have rows.
+    pub expired_keys: Range<u64>,
+    /// Whether a pass has not ended. The rest of its rows may be outdated, and the head has the key
+    /// at which it goes on.
+    pub has_open_pass: bool,
+    /// An index whose method has given different values for one state. No pass repairs it.
+    pub unstable_index: Option<&'static str>,
+}
+
+impl StaleRows {
+    /// Returns `None` for a replica in memory.
+    pub fn of(replica: &AnyReplica) -> Option<Self> {
+        let StoredStates { indexes, summary, .. } = replica.stored_states()?;
+        Some(Self {
+            expired_keys: replica.keys.expired_rows(),
+            has_open_pass: indexes.has_obsolete()
+                || indexes.first_unbuilt_key().is_some()
+                || summary.unconverted_from.is_some()
+                || summary.sizes.next_key.is_some(),
+            unstable_index: indexes.unstable(),
+        })
+    }
+}
 
 /// The rows of one step of a pass.
 struct Step {
@@ -92,6 +121,15 @@ impl StoredStates {
         }
         self.summary.sizes.next_key = next_key;
         self.summary.sizes.next_key.is_none()
+    }
+
+    /// Goes on with a sample that was begun while this replica led. Returns false if there is none.
+    pub(super) fn sample_further(&mut self) -> bool {
+        let is_begun = self.summary.sizes.next_key.is_some();
+        if is_begun {
+            self.complete_sizes();
+        }
+        is_begun
     }
 
     pub(in crate::state::replica) fn sizes(&self) -> &SizeSample {

@@ -1,7 +1,8 @@
-//! Exports while regions split.
+//! Exports and scans among splits and transactions.
 
 use std::{ops::Range, time::Duration};
 
+use consensus_core::mutants::NodeMutant;
 use tokio::time::sleep;
 
 use super::{play, run};
@@ -17,7 +18,7 @@ use crate::{
         exports::{check_backup, check_cluster},
         operator::{Operator, split_at},
         plan::Plan,
-        rest::eventually,
+        rest::{await_service, eventually},
     },
 };
 
@@ -100,4 +101,39 @@ fn handed_over_keys_are_exported_once() {
 fn copies_in_a_hand_over_would_be_exported() {
     KnownBug::put_back(Some(KnownBug::ExportIgnoresSpans));
     handed_over_keys_are_exported_once();
+}
+
+// Goal: a scan in either order lists the keys that an acknowledged transaction has created. Method:
+// the coordinator loses its power before the second group has learned the decision.
+#[test]
+fn scan_waits_for_locked_keys() {
+    run(Plan { groups: 2, ..Plan::calm(3) }, async |service, _| {
+        await_service(&service).await;
+        let mut keys = Vec::from_iter((0..6).map(|number| format!("k0{number}")));
+        let family = service.running(1).handles.families[0].clone();
+        let calls = keys.iter().map(|key| family.at(key).grant(7));
+        family.transaction().calls(calls).commit().await.unwrap();
+        service.machines.crash(1, true);
+
+        let family = service.running(2).handles.families[0].clone();
+        let list = async |is_descending| {
+            let attempt = async || {
+                let scan = if is_descending { family.scan().descending() } else { family.scan() };
+                let page = scan.keys().await.map_err(|error| error.to_string())?;
+                page.next.is_none().then_some(page.items).ok_or_else(|| "it ends early".to_owned())
+            };
+            eventually("a whole scan", attempt).await
+        };
+        let (upwards, downwards) = tokio::join!(list(false), list(true));
+        assert_eq!(upwards, keys, "a scan misses keys");
+        keys.reverse();
+        assert_eq!(downwards, keys, "a scan misses keys");
+    });
+}
+
+#[test]
+#[should_panic(expected = "a scan misses keys")]
+fn scan_would_miss_the_keys_of_a_transaction() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::ScanIgnoresLocks)));
+    scan_waits_for_locked_keys();
 }
