@@ -165,6 +165,7 @@ DEMONSTRATIONS = [
     Demonstration("docs/console.md", ["counter dev"], after="$ curl localhost:4701/console"),
     Demonstration("docs/decisions.md", ["decide color"], before=COUNTER),
     Demonstration("docs/disk.md", ["-- dev"], after=PUT_PAGE + "\n$ pages status | grep 'ON DISK'"),
+    Demonstration("docs/erasure.md", ["pages erase"], before="$ pages dev"),
     Demonstration("docs/families.md", ["bank scan"], before=BANK),
     Demonstration("docs/guide.md", ["queue call", "commands/enqueue"], before="$ queue dev"),
     Demonstration("docs/histories.md", ["-- check"], files={"history.jsonl": "json"}, failure="not linearizable"),
