@@ -448,7 +448,8 @@ const SESSION_ROUTES: [&str; 7] =
     ["batch", "count_keys", "delete_", "list_keys", "look_up", "run_transaction", "scan"];
 
 /// The routes that answer 202 while their work goes on.
-const SLOW_ROUTES: [&str; 10] = [
+const SLOW_ROUTES: [&str; 11] = [
+    "erase",
     "wait_for_run",
     "add_member",
     "remove_member",
