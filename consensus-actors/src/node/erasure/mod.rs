@@ -48,6 +48,9 @@ const ANSWER_AFTER: Duration = Duration::from_secs(2);
 /// How often the nodes are asked for their progress.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
+/// For this long after its start, a node may not yet be connected to a peer that is up.
+const CONNECTING_TIME: Duration = Duration::from_secs(10);
+
 /// Takes the erasure with this cursor further for a moment. Without a cursor, it begins a new one.
 pub(crate) async fn advance(
     node: &Arc<Shared>,
@@ -65,7 +68,7 @@ pub(crate) async fn advance(
             Error::new(Code::InvalidArgument, "`cursor` must be `next` of the last answer")
         })?,
         None => {
-            check_members(node)?;
+            check_members(node).await?;
             (node.surroundings.platform.random()?, ErasureStage::Settle)
         }
     };
@@ -149,8 +152,11 @@ fn members(node: &Shared) -> Option<Vec<NodeId>> {
 }
 
 /// Refuses an erasure that could not finish, before any node begins with it.
-fn check_members(node: &Shared) -> Result {
+async fn check_members(node: &Shared) -> Result {
     for peer in members(node).into_iter().flatten().filter(|member| *member != node.id) {
+        while !node.identity.is_up(peer) && node.catalog.uptime() < CONNECTING_TIME {
+            sleep(POLL_EVERY).await;
+        }
         if !node.identity.is_up(peer) {
             return Err(refusal(format!(
                 "{peer} is down, so its files cannot be erased; start it, or replace it and destroy \

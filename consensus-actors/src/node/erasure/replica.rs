@@ -132,7 +132,8 @@ impl<'a> Replica<'a> {
         if self.is_witness() {
             return files::check_no_state(self.node, self.storage).await;
         }
-        // A replica that is newer than the first stage has not settled yet.
+        // A replica that is newer than the first stage has not settled yet, and an update that
+        // converts states may have begun since then.
         self.settle().await?;
         let is_on_disk = self.read(AnyReplica::is_on_disk).await?;
         if is_on_disk && !ErasureBug::StaleRowsKept.is_back() {

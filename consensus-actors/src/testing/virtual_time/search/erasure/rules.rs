@@ -124,6 +124,25 @@ fn erasure_needs_every_node() {
     });
 }
 
+// Goal: a node that has only just started waits for its peers, and does not say that they are down.
+#[test]
+fn starting_node_waits_for_its_peers() {
+    play(raft(), async |service, operator| {
+        forget_all(service).await;
+        for node in 1..=3 {
+            service.machines.crash(node, false);
+        }
+        service.restart(1);
+        let start_peers = async {
+            sleep(Duration::from_secs(5)).await;
+            service.restart(2);
+            service.restart(3);
+        };
+        let (erased, ()) = tokio::join!(erase_and_check(operator, &GONE), start_peers);
+        erased.unwrap();
+    });
+}
+
 // Goal: a group that is not hosted is named, and keeps its data if it is skipped. Once it is hosted
 // again, the file with its parked records is erased too.
 #[test]
