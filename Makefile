@@ -2,7 +2,7 @@
 
 .PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
 	verify-rest verify-tests verify-lints format lint doc packages deny \
-	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-import bench-peers
+	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -142,6 +142,11 @@ bench-workflows:
 bench-import:
 	cargo build --release -p examples --example pages
 	comparison/import $(TARGET)/release/examples --data $(TARGET)
+
+# Measures continuous backups. Needs wrk and GNU time.
+bench-archive:
+	cargo build --release --workspace --features examples/disk,consensus-actors/archive --example pages --bin consensus
+	comparison/archive $(TARGET)/release/examples $(TARGET)/release/consensus --data $(TARGET)
 
 # Compares this framework with other libraries. It takes about half an hour on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.

@@ -96,9 +96,9 @@ class Cluster(ExitStack):
         return self.call_at_random("put", range(1, keys + 1), seconds, length, clients)
 
     def call_at_random(self, operation: str, keys: range, seconds: int, length: int, clients: int) -> dict[str, float]:
-        """Calls all nodes alike, with the operation `put` or `read`.
+        """Calls all nodes alike, with the operation `put`, `scribble` or `read`.
 
-        Returns the number of successful calls, their rate, the number of errors, and the longest time in ms.
+        Returns the number of successful calls, their rate, the number of errors, and the longest and the median time in ms.
         """
 
         def load(node: int) -> Any:
@@ -109,7 +109,8 @@ class Cluster(ExitStack):
 
         with ThreadPoolExecutor(len(self.processes)) as pool:
             results = list(pool.map(load, self.processes))
-        return {name: (max if name == "max" else sum)(it[name] for it in results) for name in results[0]}
+        totals = {name: (max if name == "max" else sum)(it[name] for it in results) for name in results[0]}
+        return totals | {"median": totals["median"] / len(results)}
 
     def send(self, requests: Iterator[bytes], clients: int = 192) -> tuple[int, float]:
         """Repeats each request until it is acknowledged. Returns the failures, and the longest time in ms."""

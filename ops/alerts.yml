@@ -192,3 +192,11 @@ groups:
         annotations:
           summary: "Placement is paused, so no region is repaired; run `regions resume`"
           runbook: docs/sharding.md#operating
+      - alert: BackupOverdue
+        # A node that was down has missed some backups, so one node with a young one suffices.
+        expr: max by (job) (consensus_backup_age_max_seconds) unless on (job) (consensus_backup_age_seconds <= consensus_backup_age_max_seconds)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup is too old; run `doctor`"
+          runbook: docs/continuous-backup.md#monitoring

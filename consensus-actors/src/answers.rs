@@ -83,6 +83,8 @@ pub(crate) struct NodeStatus {
     pub(crate) participants: Vec<ParticipantStatus>,
     pub(crate) directory: Option<DirectoryStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<BackupStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) diagnosis: Option<Diagnosis>,
 }
 
@@ -444,6 +446,18 @@ pub(crate) struct Peer {
     pub(crate) relay: Option<u64>,
 }
 
+/// The last backup of which a node knows.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupStatus {
+    /// `None` if there is none.
+    pub(crate) age_ms: Option<u64>,
+    /// `None` if a backup is never overdue.
+    pub(crate) age_max_ms: Option<u64>,
+    /// Why the node has last refused an archiver since then.
+    pub(crate) failure: Option<String>,
+}
+
 /// `GET /v1/overview`.
 #[derive(Default, Serialize)]
 pub(crate) struct Overview {
@@ -480,6 +494,8 @@ pub(crate) struct ActorRow {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeOverview {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<BackupStatus>,
     pub(crate) id: u64,
     pub(crate) address: Option<String>,
     pub(crate) zone: Option<String>,

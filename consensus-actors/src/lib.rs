@@ -77,6 +77,8 @@
 //! | `postgres` | the modules `transaction::postgres` and `saga::postgres`, for PostgreSQL |
 //! | `simulation` | the module `simulation`; enable it under `[dev-dependencies]` |
 //! | `workflows` | the module `workflow` |
+//! | `disk` | families on disk |
+//! | `archive` | continuous backups; only the tool `consensus` needs it |
 //! | `opentelemetry` | traces that follow a call across nodes |
 //! | `zab` | the protocol Zab |
 //! | `epaxos` | the protocol EPaxos |
@@ -120,6 +122,9 @@ mod transactions;
 // Starts and stops all of the above.
 #[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 mod node;
+// Continuous backups, which a process of their own makes.
+#[cfg(feature = "archive")]
+mod archive;
 // Sagas, whose logs are a replicated state.
 pub mod saga;
 // Workflows, whose runs are a family.

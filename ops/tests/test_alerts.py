@@ -112,7 +112,10 @@ class Alerts(Case):
 
         first.cli("workflow", "start", "shipments", "empty", '{"parcels":0}')
         expect("RunStuck", first, "shipments has a stuck run")
+        first.get(f"/v1/backup/stored?time_ms={int(time.time() - 2 * 86_400) * 1000}", method="POST")
+        expect("BackupOverdue", second, "the last backup is 2days")
         first.cli("backup", "save", "runs.backup")
+        eventually(lambda: not evaluate('ALERTS{alertname="BackupOverdue"}'))
         first.cli("workflow", "abandon", "shipments", "empty")
         lonely.kill()
         trial = self.node(1)

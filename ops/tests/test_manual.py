@@ -15,7 +15,7 @@ from workspace import PROGRAMS, built, check_cargo
 
 # Programs that are not ours. Their arguments are checked only if a demonstration runs them.
 FOREIGN = {
-    "cp", "curl", "duckdb", "export", "grep", "gunzip", "gzip", "jq", "kill", "less", "npx", "openapi-python-client", "pgrep",
+    "age-keygen", "cp", "curl", "duckdb", "export", "grep", "gunzip", "gzip", "jq", "kill", "less", "npx", "openapi-python-client", "pgrep",
     "podman", "psql", "set", "sleep", "sort", "systemctl", "uniq", "useradd", "wait",
 }  # fmt: skip
 # Values for the placeholders that a parser would refuse.

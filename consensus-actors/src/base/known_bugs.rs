@@ -63,6 +63,8 @@ pub(crate) enum KnownBug {
     ExportIgnoresSpans,
     /// A bug in the erasure of deleted values.
     OfErasure(ErasureBug),
+    /// A bug in continuous backups.
+    OfArchive(ArchiveBug),
     /// `recover` names no loss for a family of which a joining node has no replica yet.
     RecoverMissesFamily,
     /// A connection through a relay that has lost its power is never replaced.
@@ -347,6 +349,47 @@ pub(crate) enum ErasureBug {
     JournalKept,
     /// The seed of a restored cluster stays.
     SeedKept,
+    /// The entries that are kept for an archiver stay.
+    SpoolKept,
+}
+
+/// A bug in continuous backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "archive"), expect(dead_code, reason = "most are in the archiver"))]
+pub(crate) enum ArchiveBug {
+    /// A cut is accepted while a transaction is in doubt.
+    DoubtIgnored,
+    /// A point is written although entries before its cut are missing.
+    PointBeforeEntries,
+    /// The name of an object does not depend on its content, so two archivers overwrite each other.
+    ObjectOverwritten,
+    /// Old generations are deleted although the newer ones cannot be restored.
+    RetentionUnchecked,
+    /// A generation goes on although some of its objects are gone.
+    LossUnnoticed,
+    /// A generation goes on although the cluster's logs may have gone back.
+    ForkIgnored,
+    /// An archive takes the points of another cluster.
+    OtherClusterAccepted,
+    /// A restore applies the entries after its point too.
+    ReplayPassesPoint,
+    /// A replica that has diverged supplies a base, which stays in use.
+    DivergedBaseKept,
+    /// A restore leaves out the entries of a missing object.
+    MissingEntriesSkipped,
+    /// Any program may replay the entries.
+    AnyBuildReplays,
+    /// A generation goes on after an update of the program.
+    UpdateKeepsGeneration,
+    /// A replay is not compared with the old cluster's digest.
+    DigestIgnored,
+}
+
+impl ArchiveBug {
+    #[inline(always)]
+    pub(crate) fn is_back(self) -> bool {
+        KnownBug::OfArchive(self).is_back()
+    }
 }
 
 impl ErasureBug {

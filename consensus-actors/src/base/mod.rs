@@ -15,3 +15,4 @@ pub(crate) mod runtime;
 pub(crate) mod simulation;
 pub(crate) mod suggest;
 pub(crate) mod sync;
+pub(crate) mod timestamp;

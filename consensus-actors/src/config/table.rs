@@ -438,6 +438,17 @@ settings! {
     STORAGE_MEMORY: Size = Key::node("storage_memory").default("1GiB").check(above_zero)
         => Differ::Yes, Change::Yes;
 
+    /// The disk space in which this node keeps the last hour's log entries while `backup follow`
+    /// runs. An archiver that falls further behind must copy the states again.
+    BACKUP_SPOOL: Size = Key::node("backup_spool").default("1GiB").check(above_zero)
+        => Differ::Yes, Change::Yes;
+
+    /// The age from which the last backup is overdue, for `doctor` and the alert. 0s turns that off.
+    /// Without this setting, it is 26 hours after `backup save`, and usually 10 minutes once
+    /// `backup follow` has run.
+    BACKUP_AGE_MAX: Duration = Key::node("backup_age_max")
+        => Differ::Yes, Change::Yes;
+
     /// The interval at which replicas compare digests (hashes) of their states to detect
     /// divergence. 0s turns the comparison off. Each comparison copies and serializes the state.
     /// For a family on disk, the default is a day.

@@ -1,13 +1,20 @@
 //! A hosted group as tools use it: commands and queries by name, arguments as JSON or as text.
 
-use std::{future::Future, io::Read, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    io::Read,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use consensus_core::{
     CommitToken, Index, Interface, NodeId, Operation, Outcome, Status, WallTime,
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
-    divergence::StateDigest,
+    divergence::{Report, StateDigest},
     effects::EFFECTS_FROM,
     eventual::{Machine, SessionToken},
     replica::{AnyState, GroupCommand, StateType},
@@ -95,6 +102,24 @@ pub(crate) struct HostedType {
 }
 
 impl HostedType {
+    /// Returns what replicas compare: the digest of a state, with that of its group's `effects`.
+    pub(crate) fn report_of(
+        &self,
+        state: &dyn AnyState,
+        index: u64,
+        effects: Option<u64>,
+    ) -> Option<Report> {
+        let compute = || {
+            let of_states = match state.as_stored() {
+                Some(stored) => stored.digest(self.digest),
+                None => (self.digest)(state),
+            };
+            let digest = of_states?.with_effects(effects);
+            Some(Report { index, schema: (self.schema)(), digest })
+        };
+        catch_unwind(AssertUnwindSafe(compute)).ok().flatten()
+    }
+
     /// Returns whether the states are the runs of a workflow.
     pub(crate) fn is_workflow(&self) -> bool {
         self.state.effects.is_workflow()

@@ -31,6 +31,7 @@ pub(crate) mod replica;
 pub(crate) mod role;
 pub(crate) mod role_slot;
 pub(crate) mod split_roles;
+pub(crate) mod spool;
 pub(crate) mod status;
 pub(crate) mod streams;
 pub(crate) mod threads;

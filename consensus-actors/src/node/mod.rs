@@ -122,6 +122,10 @@ pub(crate) struct Shared {
     pub(crate) security: Arc<Security>,
     seed: Option<Arc<Seed>>,
     backup_peers: Arc<BackupPeers>,
+    spool_files: backup::spool_files::SpoolFiles,
+    last_backup: backup::last_backup::LastBackup,
+    /// A random number that changes with each start.
+    process_id: u64,
     pub(crate) metrics: Metrics,
     pub(crate) request_gate: Arc<RequestGate>,
     pub(crate) network: Arc<Dialer>,

@@ -28,7 +28,7 @@ pub(crate) use self::{
     disk_path::{DiskPath, FileCursor},
     limits::{FRAME_BYTES_MAX, Limits},
     memory::Memory,
-    platform::{Job, Platform, SystemPlatform},
+    platform::{Job, Platform, SystemPlatform, hash_file},
     tcp::keep_alive,
     thread::Thread,
     workers::Workers,

@@ -1,9 +1,19 @@
 //! What a node needs from its operating system, apart from files, sockets and clocks.
 
-use std::{io, io::Write, sync::Arc};
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, Write},
+    path::Path,
+    sync::{Arc, Mutex},
+};
+
+use sha2::{Digest, Sha256};
 
 use super::{Memory, Thread, Workers, runners, thread::SystemThread, workers};
-use crate::base::runtime::{self, LocalFuture};
+use crate::base::{
+    runtime::{self, LocalFuture},
+    sync::lock,
+};
 
 /// Work for another thread.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
@@ -38,6 +48,9 @@ pub(crate) trait Platform: Send + Sync {
 
     /// Returns how much memory the process uses, and how much more it may use.
     fn memory(&self) -> Memory;
+
+    /// Returns the SHA-256 of the running program's file, as `sha256sum` prints it. It may block.
+    fn program_hash(&self) -> io::Result<String>;
 
     /// Ends the process, because after a failed write or sync the content of the disk is unknown.
     fn end_process(&self, file: &str, error: &dyn std::error::Error);
@@ -114,6 +127,21 @@ impl Platform for SystemPlatform {
         Memory::read()
     }
 
+    fn program_hash(&self) -> io::Result<String> {
+        static KNOWN: Mutex<Option<String>> = Mutex::new(None);
+        let mut known = lock(&KNOWN);
+        if let Some(hash) = &*known {
+            return Ok(hash.clone());
+        }
+        // This link still leads to the running program after a deployment has replaced its file.
+        let hash = hash_file(Path::new("/proc/self/exe"))
+            .or_else(|_| hash_file(&std::env::current_exe()?))
+            .map_err(|error| {
+                io::Error::other(format!("the program cannot read its own file: {error}"))
+            })?;
+        Ok(known.insert(hash).clone())
+    }
+
     fn end_process(&self, file: &str, error: &dyn std::error::Error) {
         let message = format!(
             "a write to {file} failed, so this process ends; check the disk, then start the node \
@@ -127,4 +155,16 @@ impl Platform for SystemPlatform {
         }
         std::process::exit(IO_ERROR)
     }
+}
+
+/// Returns the SHA-256 of a file on this machine.
+pub(crate) fn hash_file(path: &Path) -> io::Result<String> {
+    let mut file = BufReader::with_capacity(64 << 10, File::open(path)?);
+    let mut hash = Sha256::new();
+    while let bytes @ [_, ..] = file.fill_buf()? {
+        hash.update(bytes);
+        let length = bytes.len();
+        file.consume(length);
+    }
+    Ok(hex::encode(hash.finalize()))
 }

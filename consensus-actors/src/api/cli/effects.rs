@@ -1,9 +1,6 @@
 //! `timers`, `outbox`, `dead-letters` and `resume`.
 
-use std::{
-    process::ExitCode,
-    time::{Duration, SystemTime},
-};
+use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use comfy_table::{Table, presets};
@@ -17,11 +14,8 @@ use super::{
 };
 use crate::{
     answers::{Affected, Items, ListedItem},
-    base::error::Result,
+    base::{error::Result, timestamp::format_time},
 };
-
-/// The last millisecond of the year 9999, after which a time has no text.
-const TIME_MAX: u64 = 253_402_300_799_999;
 
 /// A table shows so many characters of a value.
 pub(super) const SHOWN_MAX: usize = 200;
@@ -204,9 +198,4 @@ fn describe_time(item: &ListedItem) -> String {
         Some(period) => format!("{time}, every {}", humantime::format_duration(period)),
         None => time,
     }
-}
-
-pub(super) fn format_time(time_ms: u64) -> String {
-    let since_epoch = Duration::from_millis(time_ms.min(TIME_MAX));
-    humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + since_epoch).to_string()
 }

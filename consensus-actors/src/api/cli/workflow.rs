@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     call::print_error,
-    effects::{SHOWN_MAX, format_time},
+    effects::SHOWN_MAX,
     http,
     json::{plain_text, typed},
     options::{Output, Target},
@@ -25,6 +25,7 @@ use crate::{
         duration::IntoDuration,
         error::{Code, Error, Result},
         json,
+        timestamp::format_time,
     },
     workflow::{
         Description, Receipt, Refusal, Summary,

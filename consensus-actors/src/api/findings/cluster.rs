@@ -370,6 +370,7 @@ impl<'a> Cluster<'a> {
         if out.0.is_empty() {
             self.check_readiness(out);
         }
+        super::backups::check(&self.nodes, out);
         super::settings::check(&self.nodes, out);
         self.check_voters(out);
     }

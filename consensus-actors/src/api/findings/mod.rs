@@ -1,5 +1,6 @@
 //! What is wrong with a cluster, and how to mend it: for `doctor` and for the console.
 
+mod backups;
 pub(crate) mod cluster;
 mod regions;
 mod runs;

@@ -1,7 +1,7 @@
-//! `POST /v1/backup`: sends a backup while it is encoded.
+//! Sends backups while they are encoded, and records those that were stored.
 
 use std::{
-    convert::Infallible,
+    io,
     pin::Pin,
     task::{Context, Poll},
 };
@@ -16,9 +16,16 @@ use tokio::sync::mpsc;
 
 use super::{Request, read_parameters};
 use crate::{
-    base::{duration::IntoDuration, error::Result, runtime},
+    base::{
+        duration::IntoDuration,
+        error::{Code, Error, Result},
+        runtime,
+    },
     group::write_pause::PAUSE_DEFAULT,
-    node::backup::save,
+    node::{
+        backup::{follow, last_backup, save},
+        seed::format::{Part, Writer},
+    },
 };
 
 /// How many pieces of up to about 1 MiB wait for the caller.
@@ -35,19 +42,48 @@ pub(super) async fn backup(request: Request) -> Result<HttpResponse> {
     let pause_max = read_parameters::<BackupArguments>(&http, "?pause_max=2s")?.pause_max;
     let pause_max = pause_max.map_or(Ok(PAUSE_DEFAULT), |text| text.into_duration())?;
     let backup = save::backup(node, pause_max).await?;
-    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    Ok(stream(|parts| backup.write(parts)))
+}
+
+pub(super) async fn follow(request: Request) -> Result<HttpResponse> {
+    let asked: follow::Request = serde_json::from_slice(&request.body).map_err(|error| {
+        let message = format!(
+            "this is no request of an archiver: {error}; use `backup follow` of this node's release"
+        );
+        Error::new(Code::MalformedBody, message)
+    })?;
+    follow::audit(&request.node, request.caller().label(), &asked.wanted);
+    let answer = follow::prepare(&request.node, asked).await?;
+    Ok(stream(|parts| answer.write(parts)))
+}
+
+pub(super) async fn record(Request { node, http, .. }: Request) -> Result<HttpResponse> {
+    let stored = read_parameters(&http, "?time_ms= with the time of the backup")?;
+    last_backup::record_everywhere(&node, stored).await;
+    Ok(HttpResponse::Ok().json(last_backup::status(&node)))
+}
+
+fn stream<F: Future<Output = io::Result<()>> + 'static>(
+    write: impl FnOnce(mpsc::Sender<Part>) -> F,
+) -> HttpResponse {
+    let (sender, parts) = mpsc::channel(PIECES_MAX);
+    let writing = write(sender);
     runtime::spawn(async move {
-        if let Err(error) = backup.write(sender).await {
+        if let Err(error) = writing.await {
             tracing::error!(%error, "a backup has failed");
         }
     });
-    Ok(HttpResponse::Ok().content_type("application/octet-stream").body(StreamedBody(receiver)))
+    let body = StreamedBody { parts, writer: Writer::new(Vec::new()) };
+    HttpResponse::Ok().content_type("application/octet-stream").body(body)
 }
 
-struct StreamedBody(mpsc::Receiver<Bytes>);
+struct StreamedBody {
+    parts: mpsc::Receiver<Part>,
+    writer: Writer<Vec<u8>>,
+}
 
 impl MessageBody for StreamedBody {
-    type Error = Infallible;
+    type Error = io::Error;
 
     fn size(&self) -> BodySize {
         BodySize::Stream
@@ -56,7 +92,9 @@ impl MessageBody for StreamedBody {
     fn poll_next(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, Infallible>>> {
-        self.get_mut().0.poll_recv(cx).map(|piece| piece.map(Ok))
+    ) -> Poll<Option<Result<Bytes, io::Error>>> {
+        let Self { parts, writer } = self.get_mut();
+        let encode = |part| writer.put(&part).map(|()| writer.take_written());
+        parts.poll_recv(cx).map(|part| part.map(encode))
     }
 }

@@ -22,7 +22,6 @@ use crate::{
         eventual::request::EventualOptions,
         named_call::NamedCall,
     },
-    node::health::status,
 };
 
 /// Once an answer is this long, it leaves out all replies but short ones.
@@ -59,7 +58,7 @@ pub(super) async fn batch(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [name, ..], .. } = &request;
     let Parameters { dry_run, fingerprints } = read_parameters(http, "?dry_run=true")?;
     if let Some(expected) = fingerprints
-        && !status::fingerprints(node).iter().any(|own| expected.contains(own))
+        && !node.identity.fingerprints().iter().any(|own| expected.contains(own))
     {
         let message = "this is another cluster, or it was restored or created anew; it may lack \
                        earlier batches, so check its states";

@@ -15,6 +15,7 @@ use crate::{
     group::hosted::Group,
     node::{
         Shared,
+        backup::last_backup,
         directory::upkeep::lost_acceptors,
         health::{readiness::unready_reason, status::describe_storage},
         regions::summary::describe_regions,
@@ -110,6 +111,7 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
         Gauges { labels, ..gauges }.set(name, help, value);
     }
     read_regions(&node, &gauges);
+    read_backup(&node, &gauges);
     #[cfg(feature = "workflows")]
     for runs in super::runs::halted_runs(&node).await {
         let gauges = gauges.with("group", runs.workflow);
@@ -263,6 +265,20 @@ fn read_regions(node: &Shared, gauges: &Gauges<'_>) {
             this_node.capacity as f64,
         );
         gauges.set("placement_paused", "Whether `regions pause` is in force.", list.paused);
+    }
+}
+
+fn read_backup(node: &Shared, gauges: &Gauges<'_>) {
+    let Some(status) = last_backup::status(node) else { return };
+    if let Some(age_ms) = status.age_ms {
+        gauges.set("backup_age_seconds", "The age of the last backup.", age_ms as f64 / 1e3);
+    }
+    if let Some(age_ms) = status.age_max_ms {
+        gauges.set(
+            "backup_age_max_seconds",
+            "The age at which it is overdue.",
+            age_ms as f64 / 1e3,
+        );
     }
 }
 

@@ -360,7 +360,7 @@ fn describe_route(route: &RouteInfo) -> Value {
     let answer = match route.name {
         "livez" | "readyz" | "metrics" => content("text/plain", text()),
         "events" | "events_by_form" | "events_for_key" => content(EVENTS, text()),
-        "backup" => {
+        "backup" | "follow_backup" => {
             content("application/octet-stream", json!({ "type": "string", "format": "binary" }))
         }
         _ => content(JSON, json!({ "type": "object", "additionalProperties": true })),

@@ -84,6 +84,11 @@ routes! {
     config(): GET "/v1/config", Some(Operate) => status::config;
     /// Returns a backup of all groups.
     backup("pause_max"): POST "/v1/backup", Some(Operate) => backup::backup;
+    /// Serves `backup follow`. Its bodies are not a public interface.
+    follow_backup(): POST "/v1/backup/follow", Some(Operate) => backup::follow;
+    /// Records that the backup of this time was stored, for monitoring.
+    record_backup("time_ms", "interval_ms"):
+        POST "/v1/backup/stored", Some(Operate) => backup::record;
     /// Lists the members.
     list_members(): GET "/v1/members", Some(Read) => status::members;
     /// Adds a node. `as` is `voter` (the default), `learner` or `witness`.

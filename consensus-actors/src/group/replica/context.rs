@@ -18,8 +18,8 @@ use crate::{
     config::constants::DIRECTORY,
     config::sharding::root_id,
     group::{
-        hosted::HostedType, region::ShardedFamily, registry::Groups, status::GroupStatus,
-        write_pause::WritePause,
+        hosted::HostedType, region::ShardedFamily, registry::Groups, spool::Spool,
+        status::GroupStatus, write_pause::WritePause,
     },
     net::transport::{Dialer, FailureDetector, Features, Links, PeerTable, Reports, SeedId},
     storage::snapshots::Archive,
@@ -93,6 +93,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) surroundings: Surroundings,
     pub(crate) write_pause: Arc<WritePause>,
 
+    pub(crate) spool: Arc<Spool>,
     pub(crate) metrics: Option<GroupMetrics>,
     pub(crate) byzantine: Option<ByzantineContext>,
 }

@@ -594,6 +594,7 @@ impl ReplicaHost {
                 Effect::SendDigest(report) => {
                     let bytes = rmp_serde::to_vec_named(&report).expect("it has plain values");
                     self.broadcast(Feature::Digests, Kind::Digest, &bytes.into());
+                    self.snapshots.last_digest = Some(report);
                 }
                 Effect::ComputeDigest => self.compute_digest(),
                 Effect::TakeSnapshot(cut) if self.on_disk.is_some() => self.take_checkpoint(*cut),
@@ -818,6 +819,9 @@ impl ReplicaHost {
             Event::Applied { entry, reply, batched } => {
                 self.applied += usize::from(batched.unwrap_or(1));
                 self.snapshots.on_applied(&entry, reply.as_ref());
+                if self.context.spool.is_on() && !self.server.config().is_leaderless {
+                    self.context.spool.add(self.context.group, &entry);
+                }
                 reply.inspect(|reply| self.report_results(&entry, reply, batched.is_some()));
             }
             Event::Answered { ticket, is_query, failure } => {

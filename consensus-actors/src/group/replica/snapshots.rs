@@ -3,7 +3,7 @@
 
 use std::{
     borrow::Borrow,
-    panic::{AssertUnwindSafe, catch_unwind},
+    ops::RangeInclusive,
     sync::{Arc, mpsc},
     time::Duration,
 };
@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     Decided, Index, StateMachine,
-    divergence::Report,
+    divergence::{Report, Verdict},
     internal::Inspection,
     journal::Disk,
     replica::{AnyReplica, AnyState, Rejection, Reply},
@@ -24,7 +24,7 @@ use super::{Job, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
+        known_bugs::{ArchiveBug, KnownBug},
     },
     storage::snapshots::{AfterReports, AwaitRecord, OnRestored, Relay, Restore, Save, SaveState},
     surroundings::{Platform, Workers},
@@ -54,6 +54,7 @@ pub(super) struct Snapshots {
     /// Whether the log says that a conversion keeps a pause of the group from ending.
     pub(super) has_explained_pause: bool,
     is_retry_planned: bool,
+    pub(super) last_digest: Option<Box<Report>>,
 }
 
 impl Snapshots {
@@ -76,6 +77,7 @@ impl Snapshots {
 
 /// The state of a group for a backup.
 pub(crate) struct StateCopy {
+    pub(crate) index: Index,
     /// Set if the state must be saved at once, on these workers. The owner of a lent state waits
     /// for it, and a file of rows grows for as long as a copy uses it.
     pub(crate) urgent_on: Option<Workers>,
@@ -140,14 +142,14 @@ impl ReplicaHandle {
     }
 
     /// Copies the state, and applies the encoded commands `additions` to the copy. There is no
-    /// answer unless the replica is at `index`.
+    /// answer unless the replica is at one of the `indexes`.
     pub(crate) fn copy_at(
         &self,
-        index: Index,
+        indexes: RangeInclusive<Index>,
         additions: Vec<Bytes>,
     ) -> oneshot::Receiver<StateCopy> {
         let (answer, copy) = oneshot::channel();
-        let job: Job = Box::new(move |host| host.copy_at(index, additions, answer));
+        let job: Job = Box::new(move |host| host.copy_at(indexes, additions, answer));
         self.run(|host| host.with_state(job));
         copy
     }
@@ -327,21 +329,20 @@ impl ReplicaHost {
         }
     }
 
+    /// Returns the replica's latest digest, if a majority has the same one.
+    pub(crate) fn agreed_digest(&self) -> Option<Report> {
+        let report = self.snapshots.last_digest.as_deref()?;
+        let agreement = (Index(report.index), Verdict::Agrees);
+        (self.context.group_status.comparison() == Some(agreement)).then(|| report.clone())
+    }
+
     pub(super) fn compute_digest(&mut self) {
         let Index(index) = self.replica().applied();
         let kind = self.context.kind;
         let me = self.me();
         let effects = self.replica().effects().digest();
         let report = move |state: &dyn AnyState| {
-            let compute = || {
-                let of_states = match state.as_stored() {
-                    Some(stored) => stored.digest(kind.digest),
-                    None => (kind.digest)(state),
-                };
-                let digest = of_states?.with_effects(effects);
-                Some(Box::new(Report { index, schema: (kind.schema)(), digest }))
-            };
-            me.input(Input::DigestComputed(catch_unwind(AssertUnwindSafe(compute)).ok().flatten()));
+            me.input(Input::DigestComputed(kind.report_of(state, index, effects).map(Box::new)));
         };
         if let Some(standby) = &mut self.snapshots.standby {
             standby.with_copy(move |copy| report(copy.machine()));
@@ -357,11 +358,15 @@ impl ReplicaHost {
         }
     }
 
-    fn copy_at(&mut self, index: Index, additions: Vec<Bytes>, answer: oneshot::Sender<StateCopy>) {
-        if self.replica().applied() != index
-            || self.server.is_stopped()
-            || self.server.is_restoring()
-        {
+    fn copy_at(
+        &mut self,
+        indexes: RangeInclusive<Index>,
+        additions: Vec<Bytes>,
+        answer: oneshot::Sender<StateCopy>,
+    ) {
+        let index = self.replica().applied();
+        let is_stopped = self.server.is_stopped() && !ArchiveBug::DivergedBaseKept.is_back();
+        if !indexes.contains(&index) || is_stopped || self.server.is_restoring() {
             return;
         }
         let group = self.context.group;
@@ -384,7 +389,7 @@ impl ReplicaHost {
                 }
                 view.save(Draft::begin(disk, group, cut, chunk_bytes)?, &*platform)
             });
-            answer.send(StateCopy { urgent_on, save }).ok();
+            answer.send(StateCopy { index, urgent_on, save }).ok();
         };
         // The standby copy may be busy, and all groups are paused until this is answered.
         if self.has_room_for_copy() {

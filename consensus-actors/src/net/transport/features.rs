@@ -49,10 +49,12 @@ pub(crate) enum Feature {
     Quorums,
     /// The node takes part in an erasure.
     Erasure,
+    /// The node keeps entries for an archiver, and the time of the last backup.
+    Archives,
 }
 
 impl Feature {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 19] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -71,6 +73,7 @@ impl Feature {
         Self::Surveys,
         Self::Quorums,
         Self::Erasure,
+        Self::Archives,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -93,6 +96,7 @@ impl Feature {
             Self::Surveys => "surveys",
             Self::Quorums => "quorums",
             Self::Erasure => "erasure",
+            Self::Archives => "archives",
         }
     }
 
@@ -113,7 +117,8 @@ impl Feature {
             | Self::Surveys
             | Self::RunningTransactions
             | Self::SkippedEpochs
-            | Self::Erasure => 8,
+            | Self::Erasure
+            | Self::Archives => 8,
         }
     }
 

@@ -46,6 +46,7 @@ use consensus_core::{
     msgpack::read_value,
 };
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::timeout,
@@ -255,6 +256,16 @@ impl Identity {
     /// Returns whether `node` is this node, or a peer that is present.
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         node == self.node || self.failure_detector.is_present(node)
+    }
+
+    /// Returns a hash for the data directory of each node that this one has met, including its own.
+    /// The incarnations themselves prove a membership, and so must not be shown.
+    pub(crate) fn fingerprints(&self) -> Vec<String> {
+        let peers = self.peer_table.peers().into_iter();
+        let incarnations = peers.filter_map(|(_, peer)| peer.incarnation).chain([self.incarnation]);
+        let fingerprint =
+            |incarnation| hex::encode(&Sha256::digest(format!("fingerprint {incarnation}"))[..8]);
+        incarnations.map(fingerprint).collect()
     }
 
     /// Returns which peers this node hears, if the cluster has keys.

@@ -9,19 +9,27 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Index, NodeId, snapshot,
+    Index, NodeId,
+    divergence::Report,
+    snapshot,
     sorted::{self, SortedMap},
     transaction::WaitsFor,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
-    base::{runtime, sync::lock},
+    base::{
+        error::{self, Code, Error},
+        known_bugs::ArchiveBug,
+        runtime,
+        sync::lock,
+    },
     group::{eventual::seed_commands, hosted::Group, replica::StateCopy},
+    net::transport::Feature,
     node::{Shared, peer_questions::Question},
     storage::{journal::FileDisk, snapshots::SaveState},
     surroundings::{DiskPath, Platform},
@@ -32,6 +40,9 @@ pub(in crate::node) const SCRATCH: &str = "backup.tmp";
 
 /// How long a node waits for an answer, and keeps copies for which no request comes.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
+
+/// How long a node waits for the marks of a peer. Writes are paused meanwhile.
+const MARK_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// How often a node checks whether the other is still there.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -75,6 +86,18 @@ pub(crate) enum CopyRequest {
     /// Send the next piece of a copy.
     Read(String),
     Drop,
+    /// Copy this region at this index or a later one, which is the number in the answer. Only for
+    /// peers with [`Feature::Archives`].
+    MakeBase(NodeId, String, Index),
+}
+
+/// Where a group is at a cut.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) name: String,
+    pub(crate) index: u64,
+    /// The latest digest on which its replicas have agreed.
+    pub(crate) digest: Option<Report>,
 }
 
 /// The length of a whole state, and its next piece.
@@ -176,7 +199,7 @@ impl LocalCopy {
     ///
     /// Unless it is urgent, it is written when its turn comes, so that the disk needs room for only
     /// one state.
-    fn new(node: &Shared, StateCopy { urgent_on, save }: StateCopy) -> io::Result<Self> {
+    fn new(node: &Shared, StateCopy { urgent_on, save, .. }: StateCopy) -> io::Result<Self> {
         let platform = Arc::clone(&node.surroundings.platform);
         let directory = node.data().join(SCRATCH).join(platform.random()?.to_string());
         let stage = if let Some(workers) = urgent_on {
@@ -232,16 +255,106 @@ pub(super) async fn copy_everywhere(
     node: &Arc<Shared>,
     groups: impl Iterator<Item = (&Arc<Group>, Index)>,
 ) -> Option<Vec<CopiedGroup>> {
-    let mut by_node = SortedMap::<NodeId, Vec<_>>::new();
-    for (group, index) in groups {
-        let holder = if group.is_placed() { group.status().leader? } else { node.id };
-        by_node.entry(holder).or_default().push((group.name.clone(), index));
-    }
-    let requests = by_node.into_iter().map(|(holder, wanted)| copy_on(node, holder, wanted));
+    let requests =
+        by_holder(node, groups)?.into_iter().map(|(holder, wanted)| copy_on(node, holder, wanted));
     let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
     let mut copies = Vec::from_iter(answers.into_iter().flatten());
     sorted::sort_by(&mut copies, |left, right| left.name.cmp(&right.name));
     Some(copies)
+}
+
+/// Checks all that [`copy_everywhere`] checks, and returns marks instead of copies.
+pub(super) async fn mark_everywhere(
+    node: &Shared,
+    groups: impl Iterator<Item = (&Arc<Group>, Index)>,
+) -> Option<Vec<Mark>> {
+    let requests = by_holder(node, groups)?.into_iter().map(async |(holder, wanted)| {
+        if holder == node.id {
+            return mark_here(node, &wanted).await;
+        }
+        knows_archives(node, holder).then_some(())?;
+        timeout(MARK_TIME_LIMIT, node.questions.ask(holder, &Question::Marks(wanted)))
+            .await
+            .ok()??
+    });
+    let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
+    Some(answers.concat())
+}
+
+fn knows_archives(node: &Shared, peer: NodeId) -> bool {
+    node.identity.features.has(peer, Feature::Archives) == Some(true)
+}
+
+fn holder_of(node: &Shared, group: &Group) -> Option<NodeId> {
+    if group.is_placed() { group.status().leader } else { Some(node.id) }
+}
+
+fn by_holder<'a>(
+    node: &Shared,
+    groups: impl Iterator<Item = (&'a Arc<Group>, Index)>,
+) -> Option<SortedMap<NodeId, Vec<(String, Index)>>> {
+    let mut by_node = SortedMap::<NodeId, Vec<_>>::new();
+    for (group, index) in groups {
+        by_node.entry(holder_of(node, group)?).or_default().push((group.name.clone(), index));
+    }
+    Some(by_node)
+}
+
+/// Copies one group as it is now, without a pause. Also returns the node that has the copy.
+pub(super) async fn copy_base(
+    node: &Arc<Shared>,
+    group: &Group,
+) -> error::Result<(NodeId, CopiedGroup)> {
+    let name = group.name.clone();
+    let refuse = |reason: String| {
+        Error::new(Code::Backup, format!("{:?} cannot be copied: {reason}", group.name))
+    };
+    // A replica that is far behind may need entries that no spool has.
+    let earliest = group.read_index().await?;
+    let holder =
+        holder_of(node, group).filter(|holder| *holder == node.id || knows_archives(node, *holder));
+    let holder = holder.ok_or_else(|| refuse("it has no leader of this release".to_owned()))?;
+    let (index, state) = if holder == node.id {
+        let (index, copy) = base_here(node, &name, earliest).await.map_err(refuse)?;
+        (index, PendingState::Local(copy))
+    } else {
+        let attempt = node.surroundings.platform.random()?;
+        let copies = Arc::new(RemoteCopies { node: Arc::clone(node), peer: holder, attempt });
+        let request = CopyRequest::MakeBase(node.id, name.clone(), earliest);
+        let (index, _) = copies.ask(request).await.map_err(refuse)?;
+        (Index(index), PendingState::Remote { copies, name: name.clone() })
+    };
+    Ok((holder, CopiedGroup { name, index, state }))
+}
+
+async fn base_here(
+    node: &Arc<Shared>,
+    name: &str,
+    earliest: Index,
+) -> Result<(Index, LocalCopy), String> {
+    let lacks_state =
+        || format!("{} has no current state of it; add another node to --addr", node.id);
+    let group = node.groups.find(name).ok_or_else(lacks_state)?;
+    // An archiver tries again and again, and must not fill the disk each time.
+    let file_bytes = lock(&group.log.status.storage).as_ref().map(|report| report.file_bytes);
+    let needed = file_bytes.unwrap_or_else(|| 2 * group.log.status.snapshot_bytes());
+    if node.data().used_and_free().is_some_and(|(_, free)| free < needed) {
+        return Err(format!(
+            "{} needs {} MiB of free disk space",
+            node.id,
+            needed.div_ceil(1 << 20)
+        ));
+    }
+    super::spool_files::keep_on(node);
+    let copying = group.log.replica().copy_at(earliest..=Index(u64::MAX), Vec::new());
+    let copy = group
+        .log
+        .status
+        .unless_hanging(copying)
+        .await
+        .and_then(Result::ok)
+        .ok_or_else(lacks_state)?;
+    Ok((copy.index, LocalCopy::new(node, copy).map_err(|error| error.to_string())?))
 }
 
 /// Has `holder`, which is this node or a peer, copy the `wanted` groups at their indexes. A peer
@@ -261,31 +374,49 @@ async fn copy_on(
     Some(copies.map(|((name, index), state)| CopiedGroup { name, index, state }).collect())
 }
 
-/// Copies groups from this node's replicas, in the order of `wanted`. Returns `None` if a group
-/// cannot be copied at its index, or has a transaction in doubt: that one may have taken effect in
-/// other groups already, so the backup would have only a part of it.
-async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
-    let groups: Vec<_> =
-        wanted.iter().map(|(name, _)| node.groups.find(name)).collect::<Option<_>>()?;
+/// Returns the marks of this node's replicas. Returns `None` if one is not at its index, or has a
+/// transaction in doubt: that may have taken effect in other groups already, so the backup would
+/// have only a part of it.
+pub(in crate::node) async fn mark_here(
+    node: &Shared,
+    wanted: &[(String, Index)],
+) -> Option<Vec<Mark>> {
     // All groups are asked before the first answer is awaited.
-    let reports = Vec::from_iter(groups.iter().map(|group| group.transactions()));
-    for (group, report) in groups.iter().zip(reports) {
-        let unfinished = group.log.status.unless_hanging(report).await?.ok()?.unfinished;
-        let is_in_doubt = unfinished
-            .iter()
-            .any(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }));
-        if is_in_doubt {
-            return None;
-        }
+    let mut asked = Vec::new();
+    for (name, index) in wanted.iter().cloned() {
+        let group = node.groups.find(&name)?;
+        let (answer, answered) = oneshot::channel();
+        group.log.replica().run(move |host| {
+            let mut unfinished = host.replica().unfinished();
+            let is_in_doubt = unfinished
+                .any(|open| matches!(open.waits_for, WaitsFor::Decision { .. }))
+                && !ArchiveBug::DoubtIgnored.is_back();
+            if host.replica().applied() == index && !is_in_doubt {
+                answer.send(Mark { name, index: index.0, digest: host.agreed_digest() }).ok();
+            }
+        });
+        asked.push((group, answered));
     }
+    let mut marks = Vec::new();
+    for (group, answered) in asked {
+        marks.push(group.log.status.unless_hanging(answered).await?.ok()?);
+    }
+    Some(marks)
+}
+
+/// Copies groups from this node's replicas, in the order of `wanted`. Returns `None` if a group has
+/// no [mark](mark_here) at its index, or cannot be copied there.
+async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
+    mark_here(node, wanted).await?;
     let mut states = Vec::new();
-    for (group, (_, index)) in groups.iter().zip(wanted) {
+    for (name, index) in wanted {
+        let group = node.groups.find(name)?;
         // Eventual data is outside of the log, so it is applied to the copy as commands.
         let additions = match group.eventual() {
             Some(data) => seed_commands(&data.records().await?),
             None => Vec::new(),
         };
-        let copying = group.log.replica().copy_at(*index, additions);
+        let copying = group.log.replica().copy_at(*index..=*index, additions);
         let copy = group.log.status.unless_hanging(copying).await?.ok()?;
         states.push(LocalCopy::new(node, copy).ok()?);
     }
@@ -304,15 +435,22 @@ pub(in crate::node) async fn serve_copies(
         CopyRequest::Make(peer, wanted) => {
             let states = copy_here(&node, &wanted).await.ok_or("a region has changed")?;
             let copies = wanted.into_iter().map(|(name, _)| name).zip(states).collect();
-            let pinned = Pinned { used_at: Instant::now(), copies };
-            lock(&node.backup_peers.pins.0).insert(attempt, pinned);
-            runtime::spawn(drop_copies_when_abandoned(node, peer, attempt));
+            pin(node, peer, attempt, copies);
+        }
+        CopyRequest::MakeBase(peer, name, earliest) => {
+            let (index, copy) = base_here(&node, &name, earliest).await?;
+            pin(node, peer, attempt, SortedMap::from_iter([(name, copy)]));
+            return Ok((index.0, Bytes::new()));
         }
         CopyRequest::Read(name) => return node.backup_peers.pins.read(attempt, name).await,
         CopyRequest::Drop => node.backup_peers.pins.drop_copies(attempt),
     }
-    // Only the answer to `Read` has content.
     Ok((0, Bytes::new()))
+}
+
+fn pin(node: Arc<Shared>, peer: NodeId, attempt: u64, copies: SortedMap<String, LocalCopy>) {
+    lock(&node.backup_peers.pins.0).insert(attempt, Pinned { used_at: Instant::now(), copies });
+    runtime::spawn(drop_copies_when_abandoned(node, peer, attempt));
 }
 
 /// Drops the copies of an attempt once `peer` is down, or has long not asked for them. This frees

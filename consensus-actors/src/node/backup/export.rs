@@ -1,15 +1,19 @@
-//! Reads the states of one group or family from a backup, one at a time.
+//! Reads the states of one group or family from a backup or a restored directory, one at a time.
 //!
 //! A backup has no transaction in doubt, so the saved states are those of one moment as they are.
 
-use std::io::{self, BufReader, Read};
+use std::{
+    collections::BTreeSet,
+    io::{self, BufReader, Read},
+    sync::Arc,
+};
 
 use consensus_core::{
     GroupId,
     eventual::Metadata,
-    internal::{SavedHead, read_map_length},
+    internal::{Inspection, SavedHead, read_map_length},
     read_state,
-    replica::StateType,
+    replica::{AnyReplica, StateType},
     scan::KeyRange,
     spans::Settlement,
 };
@@ -17,9 +21,17 @@ use consensus_core::{
 use super::restore::Contents;
 use crate::{
     base::known_bugs::KnownBug,
-    config::sharding::family_of,
+    config::sharding::{family_of, group_name},
     group::hosted::HostedType,
-    node::seed::format::{Part, Reader},
+    node::{
+        data_directory::{family_file::read_families, identity_file::IdentityFile},
+        seed::{
+            Seed,
+            format::{Part, Reader},
+            read_parts,
+        },
+    },
+    surroundings::{DiskPath, Surroundings},
 };
 
 /// How the log of an eventual group begins its state: a map of three fields, and the first name.
@@ -36,9 +48,10 @@ pub(crate) struct BackupExport<'a> {
 
 /// What an export says about its backup.
 pub(crate) struct Moment {
-    /// In milliseconds since 1970.
-    pub(crate) time: u64,
-    /// The messages of all groups that were sent and not yet acknowledged.
+    /// In milliseconds since 1970. The seed of an earlier release has none.
+    pub(crate) time: Option<u64>,
+    /// The messages of all groups that were sent and not yet acknowledged. For a restored
+    /// directory, only those of the exported groups.
     pub(crate) messages: u64,
 }
 
@@ -52,9 +65,7 @@ impl BackupExport<'_> {
             contents.count(&part)?;
             let Part::Group { name, bytes, .. } = part else { continue };
             let mut input = BufReader::new(parts.by_ref().take(bytes));
-            // No state is decoded here, so any type will do.
-            let mut replica = StateType::of::<Metadata>().replica(GroupId::named(&name));
-            let head = replica.read_saved_head(&mut input).map_err(io::Error::other)?;
+            let head = read_head(GroupId::named(&name), &mut input)?;
             messages += head.messages;
             if name == self.name || family_of(&name) == Some(self.name) {
                 is_found = true;
@@ -66,10 +77,73 @@ impl BackupExport<'_> {
         }
         contents.check_complete()?;
         if !is_found {
-            let reason = format!("it has no group {:?}; see `backup check`", self.name);
-            return Err(io::Error::other(reason));
+            return Err(self.not_found());
         }
-        Ok(Moment { time: contents.header.time, messages })
+        Ok(Moment { time: Some(contents.header.time), messages })
+    }
+
+    /// Reads the seed that a restore has written. A large family on disk needs room in `scratch`.
+    pub(crate) fn run_on_seed(
+        mut self,
+        data: &DiskPath,
+        scratch: &DiskPath,
+        surroundings: &Surroundings,
+    ) -> io::Result<Moment> {
+        let has_run = IdentityFile::read(data).map_err(io::Error::other)?.is_some();
+        let seed = Seed::open(data).map_err(io::Error::other)?.filter(|_| !has_run);
+        let reason =
+            "name a directory that `backup restore` has written, and on which no node has run";
+        let seed = Arc::new(seed.ok_or_else(|| io::Error::other(reason))?);
+        let kind = self.kind;
+        let mut messages = 0;
+        for group in self.groups_in(&seed, data)? {
+            if seed.has_only_state(group)? {
+                let mut input = BufReader::new(read_parts(&seed.file_of(group))?);
+                let head = read_head(group, &mut input)?;
+                messages += head.messages;
+                self.read_group(head, seed.settlement(group), &mut input)?;
+            } else {
+                let mut read = |replica: &AnyReplica| {
+                    messages += replica.effects().outbox().len() as u64;
+                    self.read_replica(replica)
+                };
+                seed.with_replica(group, kind, scratch, surroundings, &mut read)?;
+            }
+        }
+        Ok(Moment { time: seed.time, messages })
+    }
+
+    fn groups_in(&self, seed: &Seed, data: &DiskPath) -> io::Result<Vec<GroupId>> {
+        let size = read_families(data)
+            .map_err(io::Error::other)?
+            .get(self.name)
+            .map_or(0, |size| *size as usize);
+        let mut names = BTreeSet::from([self.name.to_owned()]);
+        names.extend((0..size).map(|number| group_name(self.name, number, size)));
+        names.extend(
+            seed.sharded.get(self.name).into_iter().flat_map(|regions| regions.keys().cloned()),
+        );
+        let groups = Vec::from_iter(
+            names
+                .iter()
+                .map(|name| GroupId::named(name))
+                .filter(|group| seed.groups.contains(group)),
+        );
+        if groups.is_empty() { Err(self.not_found()) } else { Ok(groups) }
+    }
+
+    fn not_found(&self) -> io::Error {
+        io::Error::other(format!("it has no group {:?}; see `backup check`", self.name))
+    }
+
+    fn read_replica(&mut self, replica: &AnyReplica) -> io::Result<()> {
+        let states = Inspection(replica);
+        let keys = self.keys;
+        for key in states.keys(keys.first()).take_while(|key| keys.reaches(key)) {
+            let encoded = states.encode(&key, usize::MAX).map_err(io::Error::other)?;
+            self.read_states(replica.program().form(), None, &mut encoded.as_slice())?;
+        }
+        replica.read_failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
     }
 
     fn read_group(
@@ -137,4 +211,9 @@ impl BackupExport<'_> {
     fn is_wanted(&self, key: &str) -> bool {
         key >= self.keys.first() && self.keys.reaches(key)
     }
+}
+
+fn read_head(group: GroupId, input: &mut dyn Read) -> io::Result<SavedHead> {
+    // No state is decoded here, so any type will do.
+    StateType::of::<Metadata>().replica(group).read_saved_head(input).map_err(io::Error::other)
 }

@@ -2,15 +2,21 @@
 //!
 //! * `save.rs` copies all groups at one cut, while `group/write_pause.rs` holds back
 //!   new writes.
+//! * `follow.rs` serves an archiver with single states, with such cuts, and with the entries in
+//!   between (`entries.rs`, `spool_files.rs`).
 //! * `restore.rs` and `recover.rs` write a *seed*: the first state of a new cluster. They run on
 //!   files, and do not know the types of the states.
 //! * Each founder gets a copy of the seed. When it hosts a group, it builds the state from the
 //!   seed, and its log begins after the seed's first index (`node/seed/first_state.rs`).
 
 pub(crate) mod copies;
+pub(crate) mod entries;
 pub(crate) mod export;
+pub(crate) mod follow;
+pub(crate) mod last_backup;
 pub(crate) mod peers;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod resume;
 pub(crate) mod save;
+pub(crate) mod spool_files;

@@ -60,6 +60,8 @@ pub(crate) struct BackupPeers {
     pub(crate) pins: super::copies::Pins,
     /// Each copy of a state on this node holds a clone of this.
     pub(super) local_copies: Arc<()>,
+    /// The archivers that the audit log has named lately, and the uptime at which it has.
+    pub(super) audited_archivers: Mutex<Vec<(String, Duration)>>,
     decisions: Arc<AcceptorSets>,
     answers: Mutex<Option<mpsc::Sender<(NodeId, Message)>>>,
     /// Held while a backup looks for its cut.
@@ -84,6 +86,7 @@ impl BackupPeers {
             answers: Mutex::default(),
             pins: Default::default(),
             local_copies: Arc::default(),
+            audited_archivers: Mutex::default(),
             turn: Default::default(),
         }
     }

@@ -49,6 +49,9 @@ impl Contents {
             Part::Decision(..) => self.decisions += 1,
             Part::KeyState(..)
             | Part::Entry(_)
+            | Part::Preface(_)
+            | Part::Entries(_)
+            | Part::Replay(_)
             | Part::Settle(_)
             | Part::NewCluster(_)
             | Part::Failed(_)
@@ -98,7 +101,6 @@ pub(crate) fn restore(
     if let Some(name) = cluster {
         header.rename(name);
     }
-    let is_new = !data.exists();
     let created = Seed::create(surroundings, data, &header, |seed| {
         while let Some(part) = parts.next_part()? {
             contents.count(&part)?;
@@ -114,9 +116,5 @@ pub(crate) fn restore(
         }
         contents.check_complete()
     });
-    // A failure leaves no empty directory behind that was not there before.
-    if created.is_err() && is_new && data.list().is_ok_and(|names| names.is_empty()) {
-        data.remove().ok();
-    }
     created.map(|()| contents)
 }

@@ -4,7 +4,12 @@
 //! changed, all groups were at these indexes between the two rounds. This check alone makes the cut
 //! correct. The pause of all nodes only lets it succeed under load.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -15,9 +20,10 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
 };
+use twox_hash::XxHash3_64;
 
 use super::{
-    copies::{CopiedGroup, PendingState, copy_everywhere},
+    copies::{CopiedGroup, Mark, PendingState, copy_everywhere, mark_everywhere},
     peers::BackupPeers,
 };
 use crate::{
@@ -32,7 +38,7 @@ use crate::{
         decisions::{acceptor_sets::present_acceptors, calls::decide},
         directory::{upkeep::await_directory, why_group_cannot_begin},
         seed::{
-            format::{Header, Part, Writer},
+            format::{Header, Part},
             spans::Spans,
         },
     },
@@ -71,21 +77,50 @@ struct GroupReading {
 
 /// The states of all groups.
 pub(crate) struct Backup {
-    header: Header,
+    pub(super) header: Header,
     states: Vec<CopiedGroup>,
     decisions: BTreeMap<String, Bytes>,
 }
 
-/// Ends the pause, also if the caller of the backup goes away.
-struct ResumeOnDrop<'a>(&'a BackupPeers);
+/// What an archiver has, so that a backup can leave it out.
+#[derive(Default)]
+pub(super) struct Increment {
+    /// The groups whose entries it collects.
+    pub(super) followed: BTreeSet<GroupId>,
+    /// See [`hash_of_decision`].
+    pub(super) known_decisions: BTreeSet<u64>,
+    /// For how long the search for a cut has paused writes, also if it has failed.
+    pub(super) paused: Duration,
+}
 
-impl Drop for ResumeOnDrop<'_> {
+/// All groups at one moment. Each has either a copy or a mark.
+struct Cut {
+    states: Vec<CopiedGroup>,
+    marks: Vec<Mark>,
+    spans: Spans,
+}
+
+/// A pause of all nodes. It ends when this is dropped, also if the caller of the backup goes away.
+struct Pause<'a> {
+    peers: &'a BackupPeers,
+    began: Instant,
+    limit: Duration,
+    total: &'a mut Duration,
+}
+
+impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        self.0.resume_all();
+        self.peers.resume_all();
+        *self.total += self.limit.min(self.began.elapsed());
     }
 }
 
-fn refusal(message: impl Into<String>) -> Error {
+/// The names of all decisions would not fit into a request, so an archiver sends these numbers.
+pub(crate) fn hash_of_decision(name: &str) -> u64 {
+    XxHash3_64::oneshot(name.as_bytes())
+}
+
+pub(super) fn refusal(message: impl Into<String>) -> Error {
     Error::new(Code::Backup, message)
 }
 
@@ -97,6 +132,28 @@ fn is_new_family(group: &Group) -> bool {
 /// Copies all groups at one cut, and reads the decisions. Writes are held back for at most
 /// `pause_max` at a time.
 pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Backup> {
+    // Nodes that have just paused refuse to do so again. By the second attempt all accept.
+    let (backup, _) = backup_beyond(&node, pause_max, 2, &mut Increment::default()).await?;
+    Ok(backup)
+}
+
+/// Refuses to serve a backup unless this node knows all its groups.
+pub(super) fn check_node(node: &Shared) -> Result {
+    node.check_membership()?;
+    if node.catalog.is_starting() {
+        return Err(Error::new(Code::Starting, "the node may host more groups soon; try again"));
+    }
+    Ok(())
+}
+
+/// Takes a backup without what an archiver has, in up to so many pauses. Also returns the marks of
+/// the groups that are left out.
+pub(super) async fn backup_beyond(
+    node: &Arc<Shared>,
+    pause_max: Duration,
+    attempts: u32,
+    increment: &mut Increment,
+) -> Result<(Backup, Vec<Mark>)> {
     let limit = node.backup_peers.pause_max();
     if pause_max > limit {
         return Err(Error::new(
@@ -104,25 +161,23 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
             format!("a pause may take {limit:?} at most"),
         ));
     }
-    node.check_membership()?;
-    if node.catalog.is_starting() {
-        return Err(Error::new(Code::Starting, "the node may host more groups soon; try again"));
-    }
+    check_node(node)?;
     // Backups on one node take turns, since they share its pause and its channel for answers.
     let _turn = node.backup_peers.turn.lock().await;
-    let directory = directory_for_backup(&node).await;
-    let groups = groups_to_save(&node, &directory);
+    let directory = directory_for_backup(node).await;
+    let groups = groups_to_save(node, &directory);
     for (name, group) in &groups {
-        check_group(&node, name, group)?;
+        check_group(node, name, group)?;
     }
     pull_eventual_data(&groups).await?;
     check_room_for_records(&groups, &*node.surroundings.platform).await?;
-    let (states, Spans { sharded, splits, .. }) = find_cut(&node, &directory, pause_max).await?;
+    let Cut { states, marks, spans } =
+        find_cut(node, &directory, pause_max, attempts, increment).await?;
     let time = node.surroundings.clocks.wall().0;
 
     // The peers list their groups and the names of their decisions. Decisions never change, so
     // reading them after the cut finds each one that a copied state may depend on.
-    let inventory = node.backup_peers.inventory(&present_acceptors(&node)).await;
+    let inventory = node.backup_peers.inventory(&present_acceptors(node)).await;
     if !inventory.groups.is_subset(&node.identity.peer_table.groups()) {
         return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
     }
@@ -134,23 +189,26 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
         warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
     }
     let mut decisions = node.seed.as_ref().map(|seed| seed.decisions.clone()).unwrap_or_default();
-    let names = Vec::from_iter(inventory.decisions);
-    if let Err(error) = read_decisions(&node, &names, &mut decisions).await {
+    let is_new = |name: &str| !increment.known_decisions.contains(&hash_of_decision(name));
+    decisions.retain(|name, _| is_new(name));
+    let names = Vec::from_iter(inventory.decisions.into_iter().filter(|name| is_new(name)));
+    if let Err(error) = read_decisions(node, &names, &mut decisions).await {
         warnings.push(format!("decisions are missing: {error}"));
     }
+    let indexes = states.iter().map(|copy| copy.index.0).chain(marks.iter().map(|mark| mark.index));
     let header = Header {
         cluster: node.cluster.to_string(),
         former_names: node.identity.seed_id.former_names().to_vec(),
         time,
-        groups: states.len(),
-        index_max: states.iter().map(|copy| copy.index.0).max().unwrap_or_default(),
+        groups: states.len() + marks.len(),
+        index_max: indexes.max().unwrap_or_default(),
         families: read_families(&node.data())?,
-        sharded,
-        splits,
+        sharded: spans.sharded,
+        splits: spans.splits,
         key_epoch: node.identity.auth.as_ref().map(|auth| auth.latest_keyring().epoch()),
         warnings,
     };
-    Ok(Backup { header, states, decisions })
+    Ok((Backup { header, states, decisions }, marks))
 }
 
 /// Refuses the backup, before any write is paused, if this node has no current state of a group, or
@@ -219,6 +277,13 @@ fn groups_to_save(node: &Shared, first: &Directory) -> Groups {
     groups
 }
 
+/// Returns the groups that belong in a backup, as far as this node knows without asking.
+pub(super) fn groups_with_data(node: &Shared) -> Groups {
+    let mut groups = groups_to_save(node, &Directory::default());
+    groups.retain(|_, group| !seems_new(node, group));
+    groups
+}
+
 /// Does one round of reads in search of a cut: the index of each group, and the span of each
 /// region. A region that was deleted meanwhile is left out. Any other failure is reported as not
 /// applied, since a read changes nothing.
@@ -255,32 +320,36 @@ fn spans_of(node: &Shared, readings: &[GroupReading]) -> Option<Spans> {
     spans.gaps.is_empty().then_some(spans)
 }
 
-/// Pauses writes, reads all groups until two rounds agree, and copies them at these indexes.
-/// Returns the copies, and the keys that each region owns. Gives up after two pauses of `pause_max`
-/// each.
+/// Pauses writes, reads all groups until two rounds agree, and copies or marks them at these indexes.
+/// Gives up after so many pauses of `pause_max` each.
 async fn find_cut(
     node: &Arc<Shared>,
     directory: &Directory,
     pause_max: Duration,
-) -> Result<(Vec<CopiedGroup>, Spans)> {
-    // Nodes that have just paused refuse to do so again. By the second attempt all accept.
-    for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
-        sleep(delay).await;
+    attempts: u32,
+    Increment { followed, paused, .. }: &mut Increment,
+) -> Result<Cut> {
+    let is_followed =
+        |(group, _): &(&Arc<Group>, Index)| followed.contains(&GroupId::named(&group.name));
+    for attempt in 0..attempts {
+        sleep(attempt * INTERVAL_FACTOR * pause_max).await;
         // If a group has no leader, this fails before any write is delayed.
         let mut before = read_groups(node, directory).await?;
-        let _resume = ResumeOnDrop(&node.backup_peers);
-        let end = Instant::now() + pause_max;
+        let began = Instant::now();
+        let _pause = Pause { peers: &node.backup_peers, began, limit: pause_max, total: paused };
         node.backup_peers.pause_all(pause_max);
         loop {
             let after = read_groups(node, directory).await?;
-            let cut = after.iter().map(|reading| (&reading.group, reading.index));
+            let cut = || after.iter().map(|reading| (&reading.group, reading.index));
             if have_same_indexes(&before, &after)
                 && let Some(spans) = spans_of(node, &after)
-                && let Some(states) = copy_everywhere(node, cut).await
+                && let Some(marks) = mark_everywhere(node, cut().filter(is_followed)).await
+                && let Some(states) =
+                    copy_everywhere(node, cut().filter(|at| !is_followed(at))).await
             {
-                return Ok((states, spans));
+                return Ok(Cut { states, marks, spans });
             }
-            if Instant::now() >= end {
+            if began.elapsed() >= pause_max {
                 break;
             }
             before = after;
@@ -395,54 +464,59 @@ impl Backup {
         !self.header.warnings.is_empty()
     }
 
-    /// Encodes the backup, and sends it in pieces. Each state is read when its turn comes.
-    pub(crate) async fn write(self, pieces: mpsc::Sender<Bytes>) -> io::Result<()> {
-        let mut out = Output { writer: Writer::new(Vec::new()), pieces };
-        out.put(&Part::Header(self.header)).await?;
-        for CopiedGroup { name, index, state } in self.states {
-            if let Err(error) = out.put_state(&name, index, state).await {
-                // The receiver already has a part of the backup, so the reason travels in the
-                // stream.
-                out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}"))).await?;
-                out.put(&Part::End).await?;
-                return Err(error);
-            }
-        }
-        for (name, value) in self.decisions {
-            out.put(&Part::Decision(name, value)).await?;
-        }
-        out.put(&Part::End).await
+    /// Sends all parts. Each state is read when its turn comes.
+    pub(crate) async fn write(self, parts: mpsc::Sender<Part>) -> io::Result<()> {
+        let out = Output { parts, stall_max: Duration::MAX };
+        out.put_backup(self).await?;
+        out.put(Part::End).await
     }
 }
 
-/// Sends each part of a backup as one piece.
-struct Output {
-    writer: Writer<Vec<u8>>,
-    pieces: mpsc::Sender<Bytes>,
+/// The way to the caller of a backup.
+pub(super) struct Output {
+    pub(super) parts: mpsc::Sender<Part>,
+    /// How long the caller may leave a part waiting.
+    pub(super) stall_max: Duration,
 }
 
 impl Output {
-    async fn put(&mut self, part: &Part) -> io::Result<()> {
-        self.writer.put(part)?;
-        let sent = self.pieces.send(self.writer.take_written()).await;
+    pub(super) async fn put(&self, part: Part) -> io::Result<()> {
+        let sent = timeout(self.stall_max, self.parts.send(part)).await?;
         sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    pub(super) async fn put_backup(&self, backup: Backup) -> io::Result<()> {
+        self.put(Part::Header(backup.header)).await?;
+        for copy in backup.states {
+            self.put_group(copy).await?;
+        }
+        for (name, value) in backup.decisions {
+            self.put(Part::Decision(name, value)).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn put_group(
+        &self,
+        CopiedGroup { name, index, state }: CopiedGroup,
+    ) -> io::Result<()> {
+        let Err(error) = self.put_state(&name, index, state).await else { return Ok(()) };
+        // The receiver already has a part of the backup, so the reason travels in the stream.
+        self.put(Part::Failed(format!("the node cannot save {name:?}: {error}"))).await?;
+        self.put(Part::End).await?;
+        Err(error)
     }
 
     /// Sends a group's name, index and length, and then its state in pieces. The first piece is
     /// fetched before anything is sent, since the length comes with it. Fails if the state ends
     /// short of that length.
-    async fn put_state(
-        &mut self,
-        name: &str,
-        index: Index,
-        mut state: PendingState,
-    ) -> io::Result<()> {
+    async fn put_state(&self, name: &str, index: Index, mut state: PendingState) -> io::Result<()> {
         let (bytes, mut piece) = state.next_piece().await?;
-        self.put(&Part::Group { name: name.to_owned(), index: index.0, bytes }).await?;
+        self.put(Part::Group { name: name.to_owned(), index: index.0, bytes }).await?;
         let mut unread = bytes;
         while !piece.is_empty() {
             unread = unread.saturating_sub(piece.len() as u64);
-            self.put(&Part::State(piece)).await?;
+            self.put(Part::State(piece)).await?;
             if unread == 0 {
                 return Ok(());
             }

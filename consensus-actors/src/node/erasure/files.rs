@@ -1,4 +1,5 @@
-//! Erases the files that no running replica looks after: the journal, the seed, and leftovers.
+//! Erases the files that no running replica looks after: the journal, the spool, the seed, and
+//! leftovers.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
@@ -14,7 +15,10 @@ use crate::{
     config::constants::directory_id,
     node::{
         Shared,
-        backup::copies::{SCRATCH, has_copies},
+        backup::{
+            copies::{SCRATCH, has_copies},
+            spool_files::{self, SPOOL},
+        },
         data_directory::{identity_file::IdentityFile, region_file::RegionFile},
         regions::remove_unused_seeds,
     },
@@ -62,13 +66,17 @@ pub(super) async fn erase(node: &Shared, task: &Task) -> Result {
     if !ErasureBug::JournalKept.is_back() {
         replace_journal(node, task).await?;
     }
+    if !ErasureBug::SpoolKept.is_back() {
+        task.show("empties its spool");
+        spool_files::erase(node).await.map_err(not_yet)?;
+    }
     // Only now is it certain that no log begins at the seed.
     if !ErasureBug::SeedKept.is_back() {
         remove_seed(node, task).await?;
     }
     // A loss of power must not bring a removed file back.
     on_worker(node, |data| {
-        let directories = ["snapshots", "rows", "seed", SCRATCH].map(|name| data.join(name));
+        let directories = ["snapshots", "rows", "seed", SCRATCH, SPOOL].map(|name| data.join(name));
         directories.iter().filter(|path| path.exists()).try_for_each(DiskPath::sync_directory)
     })
     .await

@@ -17,6 +17,7 @@ use crate::{
     config::{sharding::family_of, table::ZONE},
     node::{
         Shared,
+        backup::last_backup,
         peer_questions::{Question, ask_peers},
         settings::PROGRAM_RELEASE,
     },
@@ -99,6 +100,7 @@ pub(in crate::node) fn own_overview(node: &Shared, wanted: &str) -> NodeOverview
     NodeOverview {
         memory: memory.map(usage),
         disk: disk.map(usage),
+        backup: last_backup::status(node),
         storage: describe_storage(node),
         id: node.id.number(),
         address: node.identity.address.as_deref().map(Into::into),

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use consensus_core::{
     Index, NodeId, divergence::Verdict, replica::Versions, snapshot::Manifest, sorted::SortedMap,
 };
-use sha2::{Digest, Sha256};
 
 use crate::{
     answers::{
@@ -17,7 +16,10 @@ use crate::{
     config::{Choice, sharding::family_of},
     group::{hosted::Group, status::ByzantineStatus},
     net::transport::external_client::CLIENTS_MAX,
-    node::{Shared, directory::upkeep::lost_acceptors, regions::summary::describe_regions},
+    node::{
+        Shared, backup::last_backup, directory::upkeep::lost_acceptors,
+        regions::summary::describe_regions,
+    },
     storage::journal::DiskHealth,
 };
 
@@ -33,7 +35,8 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
     NodeStatus {
         node: node.id.number(),
         cluster: node.cluster.to_string(),
-        fingerprints: fingerprints(node),
+        fingerprints: node.identity.fingerprints(),
+        backup: last_backup::status(node),
         standing: standing.name().into(),
         refusal: standing.refusal().map(Into::into),
         address: node.identity.address.as_deref().map(Into::into),
@@ -182,15 +185,4 @@ pub(crate) fn describe_snapshot(snapshot: &Manifest) -> SnapshotFile {
         time: snapshot.at.0,
         digest: format!("{:016x}", snapshot.id().digest),
     }
-}
-
-/// Returns a hash for the data directory of each node that this one has met, including its own. The
-/// incarnations themselves prove a membership, and so must not be shown.
-pub(crate) fn fingerprints(node: &Shared) -> Vec<String> {
-    let peers = node.identity.peer_table.peers().into_iter();
-    let incarnations =
-        peers.filter_map(|(_, peer)| peer.incarnation).chain([node.identity.incarnation]);
-    let fingerprint =
-        |incarnation| hex::encode(&Sha256::digest(format!("fingerprint {incarnation}"))[..8]);
-    incarnations.map(fingerprint).collect()
 }

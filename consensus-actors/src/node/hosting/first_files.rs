@@ -1,7 +1,7 @@
 //! Prepares the files of a replica before it starts: from the seed of a restored cluster, or from
 //! the other kind of storage.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use consensus_core::{GroupId, replica::AnyReplica, snapshot::Cut};
 
@@ -60,27 +60,21 @@ impl NodeActor {
         }
         let snapshots = group_files::snapshot_directory(data, new.storage());
         let rows = self.is_on_disk(new).then(|| self.replica_file(new, data));
-        first_state(&self.surroundings, kind.state, seed, &snapshots, rows.as_ref(), group, cut)
-            .map_err(|error| {
+        first_state(&self.surroundings, kind, seed, &snapshots, rows.as_ref(), group, cut).map_err(
+            |error| {
                 let file = seed.file_of(group);
                 let message =
                     format!("{name:?} cannot be restored from {}: {error}", file.display());
                 Error::new(Code::Backup, message)
-            })
+            },
+        )
     }
 
     /// Returns what a replica on disk imports, if its log begins right after the seed.
     pub(super) fn seed_part(&self, new: &NewGroup, log_start: Option<&Cut>) -> Option<SeedPart> {
-        let seed = Arc::clone(self.seed_of(new).filter(|_| self.is_on_disk(new))?);
+        let seed = self.seed_of(new).filter(|_| self.is_on_disk(new))?;
         let cut = log_start.filter(|cut| cut.index.0 == seed.first_index)?.clone();
-        let group = GroupId::named(&new.name);
-        let file = seed.file_of(group);
-        let failure = format!("it cannot be restored from {}", file.display());
-        let fill = move |replica: &mut AnyReplica| {
-            let built = seed.build(replica, group);
-            built.map_err(|error| LoadError::OtherProgram(format!("{failure}: {error}")))
-        };
-        Some(SeedPart { cut, file, fill: Box::new(fill) })
+        Some(seed.part_for_disk(GroupId::named(&new.name), new.kind, cut, &self.surroundings))
     }
 
     /// Turns the checkpoint of a replica that was on disk into a snapshot, if it is to be in memory

@@ -394,6 +394,7 @@ impl NodeActor {
             data: self.data.clone(),
             surroundings: self.surroundings.clone(),
             write_pause: Arc::clone(&self.write_pause),
+            spool: Arc::clone(&self.spool),
             metrics: self.metrics.of_group(label),
             family: new.family,
             storage: group,

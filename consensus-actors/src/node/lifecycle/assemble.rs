@@ -25,7 +25,7 @@ use crate::{
     node::{
         Shared,
         access::security::Security,
-        backup::peers::BackupPeers,
+        backup::{last_backup::LastBackup, peers::BackupPeers, spool_files::SpoolFiles},
         catalog::Catalog,
         decisions::acceptor_sets::AcceptorSets,
         directory::LocalDirectory,
@@ -151,6 +151,7 @@ pub(crate) fn assemble(
         seed: deps.seed.clone(),
         seed_id: identity.seed_id.clone(),
         write_pause,
+        spool: Arc::default(),
         metrics: metrics.clone(),
         data: deps.data,
     };
@@ -167,6 +168,9 @@ pub(crate) fn assemble(
         security: deps.security,
         seed: deps.seed,
         backup_peers,
+        spool_files: SpoolFiles::new(Arc::clone(&actor.spool)),
+        last_backup: LastBackup::read(actor.data.as_ref()),
+        process_id: first_number,
         metrics,
         request_gate: Arc::default(),
         network,

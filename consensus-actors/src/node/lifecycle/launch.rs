@@ -70,7 +70,7 @@ use crate::{
     node::{
         Node, Shared,
         access::security::Security,
-        backup::copies::SCRATCH,
+        backup::{copies::SCRATCH, spool_files::SPOOL},
         data_directory::{
             DataDirectory,
             identity_file::IdentityFile,
@@ -201,8 +201,12 @@ impl Opened {
     fn open(settings: &Settings, surroundings: &Surroundings, keys: Option<Keys>) -> Result<Self> {
         let data = surroundings.path(&settings.data);
         let seed = Seed::open(&data)?.map(Arc::new);
+        if let Some(seed) = &seed {
+            seed.check_first_start(&data, &*surroundings.platform)?;
+        }
         let data_directory = DataDirectory::open(settings, surroundings, seed.as_deref())?;
         data.join(SCRATCH).remove().ok();
+        data.join(SPOOL).remove().ok();
         let identity_file = data_directory.identity_file();
         let (journal, mut recovered) = open_journal(&data_directory, settings)?;
         let parking = restore_parked(&data, &mut recovered)?;

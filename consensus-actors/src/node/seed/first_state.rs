@@ -4,12 +4,13 @@ use std::io;
 
 use consensus_core::{
     GroupId,
-    replica::{AnyReplica, AnyState, StateType},
+    replica::{AnyReplica, AnyState},
     snapshot::{Cut, Draft, Store},
 };
 
 use super::Seed;
 use crate::{
+    group::hosted::HostedType,
     storage::{
         journal::FileDisk,
         rows::{LoadError, ReplicaFile, RowError},
@@ -27,7 +28,7 @@ use crate::{
 /// imports and removes its file in the background instead.
 pub(in crate::node) fn first_state(
     surroundings: &Surroundings,
-    state: &'static StateType,
+    kind: &HostedType,
     seed: &Seed,
     directory: &DiskPath,
     rows: Option<&ReplicaFile>,
@@ -35,8 +36,9 @@ pub(in crate::node) fn first_state(
     cut: Option<&Cut>,
 ) -> io::Result<Option<Box<AnyReplica>>> {
     let build = || {
-        let mut replica = state.replica(group);
-        seed.build(&mut replica, group).map(|()| replica)
+        seed.replace_by_result(group, kind, surroundings)?;
+        let mut replica = kind.state.replica(group);
+        seed.build(&mut replica, group, kind, &*surroundings.platform).map(|()| replica)
     };
     let provide = || match (cut, rows) {
         (None, _) => build().map(Some),

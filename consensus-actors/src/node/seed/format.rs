@@ -13,11 +13,12 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use consensus_core::{msgpack::read_value, sorted::SortedMap};
+use consensus_core::{divergence::Report, msgpack::read_value, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use super::spans::Sharded;
+use crate::group::spool::Entries;
 use crate::node::data_directory::region_file::Splits;
 
 const MAGIC: [u8; 16] = *b"consensus-backup";
@@ -51,9 +52,40 @@ pub(crate) enum Part {
     Settle(consensus_core::spans::Settlement),
     /// In a seed: a new cluster continues after this index.
     NewCluster(u64),
+    /// In a seed: what the entries from an archive require. It comes first.
+    Replay(Replay),
+    /// For an archiver: what the following parts are, in named MessagePack.
+    Preface(Bytes),
+    /// For an archiver.
+    Entries(Entries),
     /// The node could not finish the backup.
     Failed(String),
     End,
+}
+
+impl Part {
+    pub(crate) fn preface(content: &impl Serialize) -> Self {
+        Self::Preface(rmp_serde::to_vec_named(content).expect("it has plain values").into())
+    }
+
+    /// Returns the size of the state, the decision or the entries in it.
+    #[cfg(feature = "archive")]
+    pub(crate) fn content_bytes(&self) -> usize {
+        match self {
+            Self::State(content) | Self::Decision(_, content) => content.len(),
+            Self::Entries(entries) => entries.bytes(),
+            _ => 0,
+        }
+    }
+}
+
+/// What must hold when entries from an archive are applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replay {
+    /// The hashes of the programs that may apply them. Without any, each program may.
+    pub(crate) builds: Vec<String>,
+    /// The digest that the state must have on the way.
+    pub(crate) digest: Option<Report>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 
 pub(crate) mod first_state;
 pub(crate) mod format;
+mod replay;
 pub(crate) mod spans;
 
 use std::{
@@ -14,8 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, LogProtocol, Membership, Token, codec::Encode, regions::RegionKeys,
-    replica::AnyReplica, snapshot::Cut, sorted::SortedMap, spans::Settlement,
+    GroupId, Index, LogProtocol, Membership, Token, codec::Encode, regions::RegionKeys,
+    snapshot::Cut, sorted::SortedMap, spans::Settlement,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,9 +28,9 @@ use crate::{
         missing_journal::is_empty_directory, region_file::Splits,
     },
     storage::durable_file::replace_json,
-    surroundings::{DiskPath, FileCursor, Surroundings, disk::Open},
+    surroundings::{DiskPath, FileCursor, Platform, Surroundings, disk::Open},
 };
-use format::{Header, Part, Reader, Writer, damaged};
+use format::{Header, Part, Reader, Writer};
 use spans::Sharded;
 
 const DIRECTORY: &str = "seed";
@@ -39,12 +40,14 @@ const FORMAT: u32 = 1;
 
 /// The format with a sharded family.
 const WITH_REGIONS: u32 = 2;
+/// The format with entries from an archive.
+pub(crate) const WITH_REPLAY: u32 = 3;
 
 pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut dyn Write>>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Seed {
-    format: u32,
+    pub(crate) format: u32,
     pub(crate) cluster: String,
     /// See [`Header::former_names`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -54,6 +57,11 @@ pub(crate) struct Seed {
     /// All logs begin after this index, and so do the epochs and places of sagas.
     pub(crate) first_index: u64,
     pub(crate) key_epoch: Option<u64>,
+    /// See [`Header::time`]. Earlier releases have not stored it.
+    pub(crate) time: Option<u64>,
+    /// See [`format::Replay::builds`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) builds: Vec<String>,
     pub(crate) groups: BTreeSet<GroupId>,
     /// See [`Header::sharded`].
     #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
@@ -85,8 +93,8 @@ impl Seed {
     }
 
     /// Writes a seed into an empty data directory, of which each founder of the new cluster then
-    /// gets a copy. `fill` adds the groups and decisions. After an error the directory is empty
-    /// again.
+    /// gets a copy. `fill` adds the groups and decisions. After an error the directory is as it
+    /// was.
     pub(crate) fn create(
         surroundings: &Surroundings,
         data: &DiskPath,
@@ -95,6 +103,7 @@ impl Seed {
     ) -> io::Result<()> {
         check_empty(data)?;
         let first_index = first_index(header, surroundings.clocks.wall().0)?;
+        let is_new = !data.exists();
         let directory = data.join(DIRECTORY);
         let mut seed = Self {
             format: if header.sharded.is_empty() { FORMAT } else { WITH_REGIONS },
@@ -105,6 +114,8 @@ impl Seed {
             id: surroundings.platform.random()?,
             first_index,
             key_epoch: header.key_epoch,
+            time: Some(header.time),
+            builds: Vec::new(),
             groups: BTreeSet::new(),
             decisions: BTreeMap::new(),
             directory: Some(directory.clone()),
@@ -114,6 +125,9 @@ impl Seed {
         if written.is_err() {
             directory.remove().ok();
             data.join(FAMILIES_FILE).remove().ok();
+            if is_new && data.list().is_ok_and(|names| names.is_empty()) {
+                data.remove().ok();
+            }
         }
         written
     }
@@ -136,9 +150,7 @@ impl Seed {
         Ok(())
     }
 
-    /// Writes the file of a group. `write` puts its state and its log entries. The parts that
-    /// follow tell `build` which keys the group owns if it is a region, and after which index its
-    /// log continues in the new cluster.
+    /// Writes the file of a group. `write` puts its state and its log entries.
     pub(crate) fn add_group(
         &mut self,
         group: GroupId,
@@ -147,11 +159,15 @@ impl Seed {
         self.groups.insert(group);
         write_parts(&self.file_of(group), |out| {
             write(out)?;
-            if let Some(settlement) = self.settlement(group) {
-                out.put(&Part::Settle(settlement.clone()))?;
-            }
-            out.put(&Part::NewCluster(self.first_index))
+            self.last_parts(group).try_for_each(|part| out.put(&part))
         })
+    }
+
+    /// Returns the parts that follow the entries of a group. They say which keys it owns if it is a
+    /// region, and after which index its log continues in the new cluster.
+    pub(crate) fn last_parts(&self, group: GroupId) -> impl Iterator<Item = Part> + use<> {
+        let settlement = self.settlement(group).cloned().map(Part::Settle);
+        settlement.into_iter().chain([Part::NewCluster(self.first_index)])
     }
 
     /// Returns the keys of a region in the new cluster, or `None` for any other group.
@@ -191,7 +207,7 @@ impl Seed {
     /// needed, so the seed remembers its `directory`.
     fn read(directory: &DiskPath) -> io::Result<Self> {
         let mut seed: Self = serde_json::from_slice(&directory.join(MANIFEST).read()?)?;
-        if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
+        if !(FORMAT..=WITH_REPLAY).contains(&seed.format) {
             return Err(io::Error::other("a later release has written it"));
         }
         let mut decisions = read_parts(&directory.join(DECISIONS))?;
@@ -237,55 +253,19 @@ impl Seed {
         }
     }
 
-    /// Fills an empty replica from the file of its group: loads the saved state, applies the log
-    /// entries that a recovery has added, and moves on to the new cluster's first index. A region
-    /// keeps only the keys that were settled on it. All founders get the same state.
-    pub(crate) fn build(&self, replica: &mut AnyReplica, group: GroupId) -> io::Result<()> {
-        let mut parts = read_parts(&self.file_of(group))?;
-        if let Part::State(_) = parts.peek()? {
-            replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
+    /// Refuses the first start of a program that may not replay the entries, before it has changed
+    /// the data directory.
+    pub(in crate::node) fn check_first_start(
+        &self,
+        data: &DiskPath,
+        platform: &dyn Platform,
+    ) -> Result {
+        if self.builds.is_empty() || IdentityFile::read(data)?.is_some() {
+            return Ok(());
         }
-        // All entries are read before any is applied, since one may tell the replica to skip an
-        // earlier one. `look_ahead` takes note of that.
-        let mut entries = Vec::new();
-        let mut settlement = None;
-        while let Some(part) = parts.next_part()? {
-            match part {
-                Part::Entry(command) => {
-                    let index = Index(replica.applied().0 + entries.len() as u64 + 1);
-                    let entry = Decided { index, command, ticket: None };
-                    replica.look_ahead(&entry);
-                    entries.push(entry);
-                }
-                Part::KeyState(form, family) => {
-                    replica.add_encoded_state(form, &family).map_err(io::Error::other)?;
-                }
-                Part::Settle(keys) => settlement = Some(keys),
-                // The file has several of these if it was recovered from an earlier seed.
-                Part::NewCluster(index) => {
-                    for entry in entries.drain(..) {
-                        replica.apply(&entry);
-                    }
-                    if let Some(stopped) = replica.stopped() {
-                        return Err(io::Error::other(stopped.clone()));
-                    }
-                    if let Some(settlement) = settlement.take() {
-                        replica.settle(&settlement);
-                    }
-                    replica.begin_new_cluster(Index(index));
-                }
-                Part::Header(_)
-                | Part::Group { .. }
-                | Part::State(_)
-                | Part::Decision(..)
-                | Part::Failed(_)
-                | Part::End => return Err(damaged("a part is out of place")),
-            }
-        }
-        if replica.applied().0 != self.first_index {
-            return Err(damaged("it belongs to another restore"));
-        }
-        Ok(())
+        replay::check_build(&self.builds, platform).map_err(|error| {
+            Error::new(Code::Backup, format!("{} cannot be restored: {error}", data.display()))
+        })
     }
 }
 

@@ -11,7 +11,10 @@ use crate::{
     net::transport::{GroupReceiver, Item, ReplyTo},
     node::{
         Shared,
-        backup::copies::serve_copies,
+        backup::{
+            copies::{mark_here, serve_copies},
+            entries, last_backup,
+        },
         directory::upkeep,
         erasure,
         health::{diagnosis, open_transactions::transactions_for_peer, overview::own_overview},
@@ -53,6 +56,12 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
         Question::Survey { leaving } => reply_to.send(&survey::own_answer(&node, leaving).await),
         Question::ProbeDisk => {
             survey::probe_own_disk(&node).await;
+            reply_to.send(&());
+        }
+        Question::Entries(wanted) => reply_to.send(&entries::supply(&node, wanted, 1).await.ok()),
+        Question::Marks(wanted) => reply_to.send(&mark_here(&node, &wanted).await),
+        Question::BackupStored(stored) => {
+            last_backup::record(&node, stored).await;
             reply_to.send(&());
         }
         Question::Erase(step) => reply_to.send(&erasure::serve(&node, step)),

@@ -57,6 +57,8 @@ struct Machine {
     disk: TestDisk,
     calendar: Arc<SkewedClock>,
     memory: Memory,
+    /// Stands for the hash of the program.
+    program: &'static str,
     /// How many processes have been started.
     generation: u64,
     /// The process that runs, or that has crashed and was not cleaned up yet.
@@ -103,6 +105,7 @@ impl Machines {
             disk: TestDisk::new(self.random.borrow_mut().fork()),
             calendar: Arc::new(SkewedClock::new(self.began)),
             memory: Memory::new(0, u64::MAX / 2),
+            program: "first",
             generation: 0,
             process: None,
             stopped_at: None,
@@ -129,6 +132,12 @@ impl Machines {
     /// Returns for how long a node has been down.
     pub(crate) fn downtime(&self, node: u64) -> Duration {
         self.with(node, |machine| machine.stopped_at).map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    /// Gives the later processes of a machine another hash of their program.
+    #[cfg(test)]
+    pub(crate) fn install(&self, machine: u64, program: &'static str) {
+        self.with(machine, |machine| machine.program = program);
     }
 
     pub(crate) fn disk(&self, node: u64) -> TestDisk {
@@ -231,8 +240,13 @@ impl Machines {
             machine.generation += 1;
             let node_run = NodeRun { node, generation: machine.generation };
             let run_state = RunState::new(node_run, self.network.clone());
-            let platform =
-                SimulatedPlatform::new(&run_state, random, machine.memory, machine.disk.clone());
+            let platform = SimulatedPlatform::new(
+                &run_state,
+                random,
+                machine.memory,
+                machine.disk.clone(),
+                machine.program,
+            );
             let thread = Arc::clone(&platform.node_thread);
             let surroundings = Surroundings {
                 network: self.network.of(node_run),

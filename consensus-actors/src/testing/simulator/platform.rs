@@ -213,6 +213,7 @@ pub(crate) struct SimulatedPlatform {
     pub(crate) node_thread: Arc<SimulatedThread>,
     /// Runs all blocking jobs of the process.
     workers: Arc<SimulatedThread>,
+    program: &'static str,
 }
 
 impl SimulatedPlatform {
@@ -221,8 +222,10 @@ impl SimulatedPlatform {
         random: Random,
         memory: Memory,
         disk: TestDisk,
+        program: &'static str,
     ) -> Self {
         Self {
+            program,
             run_state: Arc::clone(run_state),
             random: Arc::new(Mutex::new(random)),
             memory,
@@ -239,6 +242,10 @@ impl Platform for SimulatedPlatform {
             NODE_THREAD => Arc::clone(&self.node_thread) as _,
             _ => SimulatedThread::start(&self.run_state) as _,
         }))
+    }
+
+    fn program_hash(&self) -> io::Result<String> {
+        Ok(self.program.to_owned())
     }
 
     fn run_blocking(&self, job: Job) {

@@ -114,6 +114,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
 
         metrics: None,
         write_pause: Arc::default(),
+        spool: Arc::default(),
         recover: Box::new(drop),
         is_apart: false,
     };

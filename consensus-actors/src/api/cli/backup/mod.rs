@@ -1,5 +1,10 @@
-//! `backup save`, `backup check` and `backup restore`.
+//! The subcommands of `backup`. Those for files are here.
 
+mod archive_options;
+#[cfg(feature = "archive")]
+mod follow;
+#[cfg(feature = "archive")]
+mod points;
 pub(super) mod streams;
 
 use std::{
@@ -17,7 +22,10 @@ use clap::Subcommand;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::streams::{Download, is_standard_output, open_input, open_output};
+use self::{
+    archive_options::{Follow, List, Overrides, Selection, is_archive},
+    streams::{Download, is_standard_output, open_input, open_output},
+};
 use super::{
     call::print_error,
     endpoint::Endpoint,
@@ -30,7 +38,10 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     node::{
-        backup::restore::{Contents, check, restore},
+        backup::{
+            last_backup::Stored,
+            restore::{Contents, check, restore},
+        },
         seed::{
             FileWriter, check_parts,
             format::{Part, Reader},
@@ -57,10 +68,16 @@ pub(super) enum BackupVerb {
         #[command(flatten)]
         target: Target,
     },
+    /// Keeps backing a cluster up into an archive, with a point to restore for each minute.
+    Follow(Box<Follow>),
+    /// Lists the points of an archive.
+    List(List),
     /// Reads a whole backup, and shows what it contains.
     Check {
-        /// The backup, or - for standard input.
+        /// The backup or the archive, or - for standard input.
         file: PathBuf,
+        #[command(flatten)]
+        selection: Selection,
         /// The output format.
         #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
         output: Output,
@@ -68,13 +85,17 @@ pub(super) enum BackupVerb {
     /// Restores a backup into a data directory for a new cluster. Start each initial node on a copy
     /// of that directory.
     Restore {
-        /// The backup, or - for standard input.
+        /// The backup or the archive, or - for standard input.
         file: PathBuf,
         /// A new or empty directory.
         dir: PathBuf,
         /// The name of the new cluster. Default: the name of the old cluster.
         #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         cluster: Option<String>,
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        overrides: Overrides,
     },
 }
 
@@ -85,27 +106,63 @@ pub(super) fn failure(path: &Path) -> impl Fn(io::Error) -> Error {
 
 pub(super) fn backup(verb: BackupVerb, surroundings: &Surroundings) -> Result<ExitCode> {
     match verb {
-        BackupVerb::Save { file, pause_max, target } => return save(&file, pause_max, &target),
-        BackupVerb::Check { file, output } => {
+        BackupVerb::Save { file, pause_max, target } => save(&file, pause_max, &target),
+        BackupVerb::Check { file, selection, output } if !is_archive(&file) => {
+            selection.refuse_for_file(&file)?;
             let checked = open_input(&file).and_then(|parts| check(parts, |_, _| Ok(())));
             print_contents(&checked.map_err(failure(&file))?, output, say);
+            Ok(ExitCode::SUCCESS)
         }
-        BackupVerb::Restore { file, dir, cluster } => {
+        BackupVerb::Restore { file, dir, cluster, selection, .. } if !is_archive(&file) => {
+            selection.refuse_for_file(&file)?;
             let data = surroundings.path(&dir);
             let restored = open_input(&file)
                 .and_then(|parts| restore(parts, cluster.clone(), surroundings, &data));
-            let contents = restored.map_err(failure(&file))?;
-            print_contents(&contents, Output::Table, say);
-            let key_epoch = contents.header.key_epoch;
-            let old_name = &contents.header.cluster;
-            let new_name = cluster.as_ref().unwrap_or(old_name);
-            print_next_steps(&dir, new_name, key_epoch);
-            if new_name != old_name {
-                print_branches_of(old_name);
-            }
+            print_restored(&restored.map_err(failure(&file))?, &dir, cluster.as_deref());
+            Ok(ExitCode::SUCCESS)
+        }
+        #[cfg(feature = "archive")]
+        BackupVerb::Follow(options) => follow::follow(&options, surroundings),
+        #[cfg(feature = "archive")]
+        BackupVerb::List(options) => points::list(&options),
+        #[cfg(feature = "archive")]
+        BackupVerb::Check { file, selection, output } => points::check(&file, &selection, output),
+        #[cfg(feature = "archive")]
+        BackupVerb::Restore { file, dir, cluster, selection, overrides } => {
+            points::restore(&file, &selection, &overrides, &dir, cluster, surroundings)
+        }
+        #[cfg(not(feature = "archive"))]
+        BackupVerb::Follow(_)
+        | BackupVerb::List(_)
+        | BackupVerb::Check { .. }
+        | BackupVerb::Restore { .. } => {
+            let message = "this program reads only files from `backup save`; for archives, use the \
+                           tool `consensus` with the feature `archive`: docs/continuous-backup.md";
+            Err(Error::new(Code::Backup, message))
         }
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+fn print_restored(contents: &Contents, dir: &Path, new_name: Option<&str>) {
+    print_contents(contents, Output::Table, say);
+    let old_name = &contents.header.cluster;
+    let new_name = new_name.unwrap_or(old_name);
+    print_next_steps(dir, new_name, contents.header.key_epoch);
+    if new_name != old_name {
+        print_branches_of(old_name);
+    }
+}
+
+/// Tells the cluster that a backup is stored. A node of an earlier release has no such route.
+fn report_stored(node: &Endpoint, Stored { time_ms, interval_ms }: Stored) {
+    let interval_ms = interval_ms.map(|interval| interval.to_string());
+    let query =
+        http::parameters(&[("time_ms", Some(time_ms.to_string())), ("interval_ms", interval_ms)]);
+    if !matches!(http::post(node, "/v1/backup/stored", &query), Ok((200 | 404, _))) {
+        warn(format_args!(
+            "warning: the backup is stored, but {node} has not recorded that for monitoring"
+        ));
+    }
 }
 
 /// Downloads a backup into a file or a stream, and prints what it contains.
@@ -144,6 +201,7 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
         None => clean_up_on_signal().and_then(|()| write_file(file, write)),
     };
     let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
+    report_stored(&node, Stored { time_ms: contents.header.time, interval_ms: None });
     print_contents(&contents, target.output, if uses_stdout { warn } else { say });
     Ok(ExitCode::SUCCESS)
 }

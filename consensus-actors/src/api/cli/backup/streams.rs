@@ -10,14 +10,36 @@ use std::{
     path::Path,
 };
 
-use crate::{node::seed::format::Reader, storage::operator_files::follow_links};
+use crate::{
+    api::cli::progress::Ticker, node::seed::format::Reader, storage::operator_files::follow_links,
+};
 
 /// The name of standard input and output.
 const STANDARD: &str = "-";
 
-pub(in crate::api::cli) fn open_input(path: &Path) -> io::Result<Reader<BufReader<File>>> {
+pub(in crate::api::cli) fn open_input(path: &Path) -> io::Result<Reader<impl Read + use<>>> {
     let file = if path == STANDARD { duplicate(io::stdin())? } else { File::open(path)? };
-    Reader::new(BufReader::new(refuse_terminal(file)?))
+    Reader::new(BufReader::new(Input {
+        file: refuse_terminal(file)?,
+        bytes: 0,
+        ticker: Ticker::new(),
+    }))
+}
+
+/// A file that shows how much of it was read.
+struct Input {
+    file: File,
+    bytes: usize,
+    ticker: Ticker,
+}
+
+impl Read for Input {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(out)?;
+        self.bytes += count;
+        self.ticker.show(format_args!("{} MiB so far", self.bytes >> 20));
+        Ok(count)
+    }
 }
 
 /// Opens a pipe, a device or a descriptor. Returns `None` for a file that may be replaced.

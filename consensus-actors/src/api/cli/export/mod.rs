@@ -24,7 +24,6 @@ use super::{
         clean_up_on_signal, failure,
         streams::{is_standard_output, open_input},
     },
-    effects::format_time,
     endpoint::Endpoint,
     http,
     json::unknown_answer,
@@ -34,7 +33,10 @@ use super::{
     warn,
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        timestamp::format_time,
+    },
     group::hosted::HostedType,
     node::backup::export::{BackupExport, Moment},
     storage::operator_files::{SECRET, write_atomically},
@@ -63,8 +65,8 @@ pub(super) struct Export {
     /// Ends before this key.
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     end: Option<String>,
-    /// Reads this backup instead of a cluster, or - for standard input. Only your own program can do
-    /// that.
+    /// Reads this backup instead of a cluster: a file, a directory that `backup restore` has written,
+    /// or - for standard input. Only your own program can do that.
     #[arg(long, value_name = "FILE", conflicts_with = "addr")]
     from_backup: Option<PathBuf>,
     #[command(flatten)]
@@ -208,11 +210,17 @@ impl Export {
             return Err(Error::new(Code::InvalidArgument, message));
         }
         let mut result = None;
+        let machine = Surroundings::of_this_machine();
+        let scratch = machine.path(path).join(format!("export-{}.tmp", machine.platform.random()?));
         // A deeply nested state needs the stack of such a thread.
-        Surroundings::of_this_machine().platform.run_blocking_and_wait(&mut || {
+        machine.platform.run_blocking_and_wait(&mut || {
             let write_line = &mut |line: &str| lines.write(line);
             let export = BackupExport { name: &self.group, kind, keys: &keys, write_line };
-            result = Some(open_input(path).and_then(|parts| export.run(parts)));
+            result = Some(if path.is_dir() {
+                export.run_on_seed(&machine.path(path), &scratch, &machine)
+            } else {
+                open_input(path).and_then(|parts| export.run(parts))
+            });
         })?;
         result.expect("the job has run").map_err(failure(path))
     }
@@ -234,7 +242,7 @@ impl Export {
             )),
             (Output::Table, Some(Moment { time, messages })) => warn(format_args!(
                 "{count} states as of {}; messages still on their way: {messages}",
-                format_time(time)
+                time.map_or_else(|| "the backup".to_owned(), format_time)
             )),
         }
         ExitCode::SUCCESS

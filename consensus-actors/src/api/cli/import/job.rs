@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, TryLockError},
-    io::{self, BufRead, BufReader, Write},
+    io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
@@ -17,6 +17,7 @@ use super::{Import, Unfinished, destination::Destination, input::Line, sender::M
 use crate::{
     base::error::{Code, Error, Result},
     storage::operator_files::{SECRET, write_file},
+    surroundings::hash_file,
 };
 
 /// If this machine's clock has gone back further, the age of a round is unknown.
@@ -289,15 +290,4 @@ fn open_locked(path: &Path) -> io::Result<File> {
         }
         Err(TryLockError::Error(error)) => Err(error),
     }
-}
-
-fn hash_file(path: &Path) -> io::Result<String> {
-    let mut file = BufReader::with_capacity(64 << 10, File::open(path)?);
-    let mut hash = Sha256::new();
-    while let bytes @ [_, ..] = file.fill_buf()? {
-        hash.update(bytes);
-        let length = bytes.len();
-        file.consume(length);
-    }
-    Ok(hex::encode(hash.finalize()))
 }

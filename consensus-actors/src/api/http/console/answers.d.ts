@@ -43,6 +43,7 @@ export interface NodeState {
   snapshots: { index: number; term: number; bytes: number; time: number }[];
   memory: Usage | null;
   disk: Usage | null;
+  backup?: { age_ms: number | null; age_max_ms: number | null };
   storage?: Record<string, StorageReport>;
 }
 

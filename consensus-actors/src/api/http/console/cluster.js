@@ -259,6 +259,16 @@ function nodeTable() {
   return table(NODE_HEADS, cluster.members.map(nodeRow), "There are no members.", cluster.members);
 }
 
+/** Shows the age of the last backup of which any node knows. */
+function backupLine() {
+  const known = cluster.nodes.flatMap((node) => node.backup ?? []);
+  const age = Math.min(...known.map((backup) => backup.age_ms ?? Infinity));
+  const newest = known.find((backup) => (backup.age_ms ?? Infinity) === age);
+  const isOverdue = age > (newest?.age_max_ms ?? Infinity);
+  const text = age === Infinity ? "No backup is known." : `The last backup is ${duration(age)} old.`;
+  return row(note(text), isOverdue && badge("overdue", "bad"));
+}
+
 /** @param {StorageReport} report */
 function hitRate(report) {
   const reads = report.cache_hits + report.cache_misses;
@@ -335,7 +345,7 @@ export function clusterView({ signal }) {
   refreshOnHealthChange(signal);
   const drawing = card("Nodes and links", following(signal, drawNodes));
   const activity = card("Activity", isDev() && loadSwitch(signal), following(signal, chart));
-  const nodes = following(signal, () => [nodeTable(), storageTable()]);
+  const nodes = following(signal, () => [nodeTable(), backupLine(), storageTable()]);
   const findings = live(signal, 10_000, () => request(["v1", "findings"]), findingList);
   const invitation =
     "Several nodes have a copy of your state. Start the load, then cut all links of the leader, " +

@@ -14,7 +14,7 @@ use crate::{
     replicated::{export::read_states, scan::ScanPlan},
 };
 
-const KIND: &HostedType = HostedType::of::<Keyed<Account>>();
+pub(super) const KIND: &HostedType = HostedType::of::<Keyed<Account>>();
 
 /// Exports both families from a backup that was begun when the accounts had these lengths.
 pub(super) fn check_backup(backup: &[u8], lengths: &Lengths) {

@@ -280,7 +280,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         // `workflows/rules.rs` shows these.
         KnownBug::OfWorkflows(_) => false,
         // `erasure/rules.rs` shows these.
-        KnownBug::OfErasure(_) => false,
+        KnownBug::OfErasure(_) | KnownBug::OfArchive(_) => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

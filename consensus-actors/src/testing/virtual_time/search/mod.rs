@@ -21,11 +21,13 @@
 //! In a few others, callers overload the cluster, and its services hang (`overload/`).
 //! In a few others, the callers run workflows (`workflows/`).
 //! In a few others, the operator erases deleted values (`erasure/`).
+//! In a few others, archivers follow the cluster, and their points are restored (`archives/`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
 mod absence;
 mod aftermath;
+mod archives;
 mod callers;
 mod coverage;
 mod desks;
@@ -96,6 +98,9 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     }
     if service.plan.has_people {
         return erasure::play(service, &mut random).await;
+    }
+    if service.plan.has_archive {
+        return archives::play(&service, &mut random).await;
     }
     if service.plan.is_lean {
         return long_run::play(&service, &mut random).await;

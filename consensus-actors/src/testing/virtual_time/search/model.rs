@@ -337,7 +337,7 @@ impl Model {
         Ok(())
     }
 
-    fn check_list(&self, key: Key, notes: &[u64]) {
+    pub(super) fn check_list(&self, key: Key, notes: &[u64]) {
         // A subscriber may have seen later positions since the list was read.
         let known = self.histories.get(&key).into_iter().flat_map(|history| &history.ids);
         for (position, id) in known.take_while(|(position, _)| **position <= notes.len() as u64) {

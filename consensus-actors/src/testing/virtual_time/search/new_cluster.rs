@@ -141,13 +141,17 @@ fn lengths_after_loss(service: &Service, recovery: &Recovery, used: &[u64]) -> L
     kept.map(|key| (key, observer.length_before_move(key, used))).collect()
 }
 
-fn new_workstation(service: &Service) -> Surroundings {
+pub(super) fn new_workstation(service: &Service) -> Surroundings {
     service.machines.add(client_machine(WORKSTATION));
     service.machines.surroundings(client_machine(WORKSTATION))
 }
 
 /// Copies the workstation's data directory to each founder of a new cluster, and starts them.
-fn start_successor(old: &Service, plan: Plan, workstation: &Surroundings) -> Rc<Service> {
+pub(super) fn start_successor(
+    old: &Service,
+    plan: Plan,
+    workstation: &Surroundings,
+) -> Rc<Service> {
     lock(&old.outside).begin_new_cluster();
     let seed = Seed::open(&workstation.path(DATA)).expect("the seed can be read");
     let is_converted = seed.is_some_and(|seed| !seed.sharded.is_empty());

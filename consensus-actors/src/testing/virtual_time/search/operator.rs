@@ -35,6 +35,7 @@ use crate::{
             splitting::{merge_region, split_region},
             summary::describe_regions,
         },
+        seed::format::Writer,
     },
     testing::virtual_time::{faults::Cluster, network::address, platform::spawn, random::Random},
 };
@@ -535,13 +536,13 @@ impl Operator {
         let request = async |shared: Arc<Shared>| {
             let backup = save::backup(shared, Duration::from_secs(2)).await?;
             let has_warnings = backup.has_warnings();
-            let (sender, mut pieces) = mpsc::channel(1 << 20);
+            let (sender, mut parts) = mpsc::channel(1 << 20);
             backup.write(sender).await?;
-            let mut bytes = Vec::new();
-            while let Some(piece) = pieces.recv().await {
-                bytes.extend(piece);
+            let mut file = Writer::new(Vec::new());
+            while let Some(part) = parts.recv().await {
+                file.put(&part)?;
             }
-            Ok((bytes, has_warnings))
+            Ok((file.take_written().to_vec(), has_warnings))
         };
         let (bytes, has_warnings) = self.request("backup save".to_owned(), request).await?;
         tracing::info!(target: "operator", "has saved a backup");

@@ -116,6 +116,7 @@ pub(super) struct Plan {
     pub(super) has_workflows: bool,
     /// Whether the nodes host the families whose values are erased.
     pub(super) has_people: bool,
+    pub(super) has_archive: bool,
     /// Whether a lean cluster hosts the program whose replicas diverge.
     pub(super) has_meters: bool,
     /// If set, a lean cluster has the real timing, and hosts the program for overload.
@@ -248,6 +249,7 @@ impl Plan {
             has_trips: false,
             has_workflows: false,
             has_people: false,
+            has_archive: false,
             has_meters: false,
             bottlenecks: None,
             has_leases: false,
@@ -299,6 +301,16 @@ impl Plan {
         }
         if turn % 16 == 14 {
             return super::erasure::choose_plan(protocol, random);
+        }
+        // The first of these turns has families on disk.
+        if matches!(turn % 32, 9 | 10) {
+            let plan = Self::of_whole_program(seed, protocol, random);
+            return Self {
+                has_archive: true,
+                finale: Finale::Frozen,
+                ending: Ending::Restore,
+                ..plan
+            };
         }
         let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
         let mut plan = if is_long {

@@ -179,6 +179,13 @@ fn seed_with_erasures_passes() {
 }
 
 #[test]
+fn seed_with_an_archive_passes() {
+    check_seeds(first_seed_with(|plan| {
+        plan.has_archive && plan.storage_memory.is_none() && plan.nodes == 3
+    }));
+}
+
+#[test]
 fn soak_seed_with_a_long_run_passes() {
     check_seeds(first_seed_with(|plan| plan.is_lean && plan.nodes == 3 && plan.has_trips));
 }

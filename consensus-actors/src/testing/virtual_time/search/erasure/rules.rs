@@ -12,6 +12,7 @@ use crate::{
     testing::virtual_time::{
         faults::Cluster,
         search::{
+            archives::station::{SCHEDULE, Station},
             mistakes::settings::{WrongSetting, restart_with},
             operator::Operator,
             plan::Plan,
@@ -102,6 +103,22 @@ fn seed_is_erased() {
             lose_power(&service, &GONE).await;
         });
     }
+}
+
+// Goal: the entries that a node keeps for an archiver are erased, and the archiver goes on.
+#[test]
+fn spool_is_erased() {
+    play(Plan { nodes: 1, ..raft() }, async |service, operator| {
+        let station = Station::new(service);
+        let _archiver = station.start(SCHEDULE);
+        station.await_point().await;
+        people(service).register(GONE[0]).await.unwrap();
+        forget_all(service).await;
+        sleep(Duration::from_secs(12)).await;
+        erase_and_check(operator, &GONE).await.unwrap();
+        station.await_point().await;
+        lose_power(service, &GONE).await;
+    });
 }
 
 // Goal: no erasure begins while a node is down, and one that has begun waits for it.
@@ -261,6 +278,7 @@ scenarios_find_bugs! {
     entries_on_a_new_node_are_found: TailKept in values_are_erased;
     free_pages_are_found: FreePagesKept in rows_are_erased;
     mark_of_a_delete_is_found: MarksKept in marks_of_deletes_are_erased;
+    spool_is_found: SpoolKept in spool_is_erased;
     seed_is_found: SeedKept in seed_is_erased;
     skipped_node_is_found: SilentNodeSkipped in erasure_needs_every_node;
     unhosted_group_is_found: UnhostedGroupSkipped in unhosted_group_is_not_overlooked;

@@ -1,0 +1,295 @@
+//! Follows a cluster: begins one generation after the other, and deletes the old ones.
+
+use std::{
+    cell::{Cell, RefCell},
+    convert::Infallible,
+    fmt::Arguments,
+    future::pending,
+    io,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::LocalBoxFuture};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use super::{
+    generation::Generation,
+    objects::{Archive, is_loss},
+    points::{Point, Summary, generation_name, number_of_generation},
+    retention,
+};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::ArchiveBug,
+    },
+    node::{
+        backup::{follow::Request, last_backup::Stored},
+        seed::format::Part,
+    },
+    surroundings::Surroundings,
+};
+
+/// How often a task checks whether another has made work for it.
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// The pause after a failure doubles from the first of these to the second.
+pub(super) const RETRY_PAUSES: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_secs(15));
+
+/// In the long run, the points pause writes for one of so many seconds at most.
+const PAUSE_FACTOR: u32 = 200;
+
+/// So much pause is allowed beyond that, so that a failed search does not delay the next one.
+const PAUSE_BURST: Duration = Duration::from_secs(5);
+
+const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
+
+/// The parts of a node's answer. A whole one ends with [`Part::End`].
+pub(crate) type Parts = mpsc::Receiver<Result<Part>>;
+
+/// The cluster and the operator, as the archiver sees them. `turn` chooses the node: a caller counts
+/// it up after a failure.
+pub(crate) trait Contacts {
+    /// Sends a request. The answer ends early if the node hangs.
+    fn ask(&self, turn: usize, request: Request) -> Parts;
+
+    /// Tells the cluster of a stored point, without waiting.
+    fn report(&self, turn: usize, stored: Stored);
+
+    fn log(&self, line: Arguments<'_>);
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Schedule {
+    /// The interval between two points.
+    pub(crate) every: Duration,
+    /// The interval between two generations.
+    pub(crate) full_every: Duration,
+    /// Whether to begin a generation even if the last one could go on.
+    pub(crate) is_full_due: bool,
+    pub(crate) keep: Option<Duration>,
+    pub(crate) pause_max: Duration,
+}
+
+pub(crate) struct Archiver {
+    pub(super) archive: Arc<Archive>,
+    pub(super) contacts: Box<dyn Contacts>,
+    pub(super) surroundings: Surroundings,
+    pub(super) schedule: Schedule,
+    /// The fingerprints of the cluster to which the archive belongs. Empty for a new archive.
+    owner: RefCell<Vec<String>>,
+    /// Whether some node of that cluster has answered.
+    has_contact: Cell<bool>,
+    /// When the pauses so far will have become their allowed share of the time.
+    pauses_paid_at: Cell<Instant>,
+}
+
+impl Archiver {
+    pub(crate) fn new(
+        archive: Archive,
+        contacts: Box<dyn Contacts>,
+        surroundings: Surroundings,
+        schedule: Schedule,
+    ) -> Self {
+        Self {
+            archive: Arc::new(archive),
+            contacts,
+            surroundings,
+            schedule,
+            owner: RefCell::default(),
+            has_contact: Cell::new(false),
+            pauses_paid_at: Cell::new(Instant::now()),
+        }
+    }
+
+    /// Ends only if the archiver is set up wrongly. It waits out all other failures.
+    pub(crate) async fn run(&self) -> Result<Infallible> {
+        let resumed = self.resume().await?;
+        tokio::select! {
+            biased;
+            ended = self.run_generations(resumed) => ended,
+            never = self.keep_expiring() => Ok(never),
+        }
+    }
+
+    /// Returns the last generation, if it can go on.
+    async fn resume(&self) -> Result<Option<Generation<'_>>> {
+        let unusable =
+            |error| Error::new(Code::Backup, format!("the archive cannot be read: {error}"));
+        let Some((name, Point { summary, .. })) =
+            self.with_archive(Archive::last_readable).await.map_err(unusable)?
+        else {
+            return Ok(None);
+        };
+        let Summary { fingerprints, recipients, .. } = summary;
+        self.owner.replace(fingerprints);
+        if let Some(key) = recipients.first().filter(|_| self.archive.recipients.is_empty()) {
+            let message =
+                format!("the archive is encrypted; add --encrypt-to {key}, or name a new folder");
+            return Err(Error::new(Code::Config, message));
+        }
+        if recipients != self.archive.recipients || self.schedule.is_full_due {
+            return Ok(None);
+        }
+        match self.with_archive(move |archive| archive.resolve(&name, &mut |_| {})).await {
+            Ok(resolved) => {
+                self.contacts.log(format_args!("generation {} goes on", resolved.name.generation));
+                Ok(Some(Generation::resume(self, resolved)))
+            }
+            Err(error) if is_loss(&error) => {
+                self.contacts.log(format_args!("warning: {error}"));
+                Ok(None)
+            }
+            Err(error) => Err(unusable(error)),
+        }
+    }
+
+    /// A generation gets points until the next one has its first.
+    async fn run_generations(&self, mut resumed: Option<Generation<'_>>) -> Result<Infallible> {
+        let mut previous: LocalBoxFuture<'_, Infallible> = pending().boxed_local();
+        loop {
+            let generation = match resumed.take() {
+                Some(generation) => Rc::new(generation),
+                None => Rc::new(self.begin_generation().await?),
+            };
+            let mut running = Rc::clone(&generation).run().boxed_local();
+            let renewal = async {
+                tokio::select! {
+                    biased;
+                    () = wait_for(|| generation.has_point().then_some(())) => {}
+                    never = &mut previous => match never {},
+                }
+                previous = pending().boxed_local();
+                wait_for(|| generation.reason_for_renewal()).await
+            };
+            tokio::select! {
+                biased;
+                ended = &mut running => {
+                    self.contacts.log(format_args!("warning: a full copy is needed, because {}", ended?));
+                    sleep(RETRY_PAUSES.0).await;
+                }
+                reason = renewal => {
+                    self.contacts.log(format_args!("a full copy is due, because {reason}"));
+                    previous = running.then(|_| pending()).boxed_local();
+                }
+            }
+        }
+    }
+
+    async fn begin_generation(&self) -> Result<Generation<'_>> {
+        let folders = self.insist(|archive| archive.store.list("")).await;
+        let last_number = folders.iter().filter_map(|name| number_of_generation(name)).max();
+        let name =
+            generation_name(last_number.unwrap_or(0) + 1, self.surroundings.platform.random()?);
+        self.contacts.log(format_args!("generation {name} begins"));
+        Ok(Generation::new(self, name))
+    }
+
+    async fn keep_expiring(&self) -> Infallible {
+        let Some(keep) = self.schedule.keep else { return pending().await };
+        // An archiver that was given the archive of another cluster must delete nothing.
+        wait_for(|| self.has_contact.get().then_some(())).await;
+        loop {
+            let now_ms = self.now_ms();
+            let is_own = self.check_last_point().await.is_ok();
+            let expire = move |archive: &Archive| {
+                if is_own { retention::expire(archive, now_ms, keep) } else { Ok(Vec::new()) }
+            };
+            match self.with_archive(expire).await {
+                Ok(deleted) if deleted.is_empty() => {}
+                Ok(deleted) => self.contacts.log(format_args!("deleted {}", deleted.join(", "))),
+                Err(error) => self
+                    .contacts
+                    .log(format_args!("warning: old generations cannot be deleted: {error}")),
+            }
+            sleep(EXPIRE_EVERY.min(keep / 4)).await;
+        }
+    }
+
+    /// Refuses a node that is not of the archive's cluster. Its points would push the real ones out.
+    pub(super) fn admit(&self, fingerprints: &[String]) -> Result {
+        self.check_owner(fingerprints)?;
+        self.owner.replace(fingerprints.to_vec());
+        self.has_contact.set(true);
+        Ok(())
+    }
+
+    /// Refuses an archive that the archiver of another cluster has begun to fill meanwhile.
+    pub(super) async fn check_last_point(&self) -> Result {
+        let last = self.insist(Archive::last_readable).await;
+        last.map_or(Ok(()), |(_, point)| self.check_owner(&point.summary.fingerprints))
+    }
+
+    fn check_owner(&self, fingerprints: &[String]) -> Result {
+        let owner = self.owner.borrow();
+        let is_same = owner.is_empty() || fingerprints.iter().any(|known| owner.contains(known));
+        if is_same || ArchiveBug::OtherClusterAccepted.is_back() {
+            return Ok(());
+        }
+        let message = "the archive has the backups of another cluster, or of this one before it was \
+                       restored or created anew; check --addr, or name a new folder";
+        Err(Error::new(Code::OtherCluster, message))
+    }
+
+    /// Returns whether an error shows at the start that the archiver was given wrong options.
+    pub(super) fn is_mistake(&self, error: &Error) -> bool {
+        let is_refusal =
+            matches!(error.code(), Code::OtherCluster | Code::Unauthenticated | Code::Forbidden);
+        error.code() == Code::InvalidArgument || is_refusal && !self.has_contact.get()
+    }
+
+    /// Counts a pause of writes. Returns how long the next one must wait.
+    pub(super) fn pay_for_pause(&self, paused: Duration) -> Duration {
+        let now = Instant::now();
+        let paid_at = self.pauses_paid_at.get().max(now) + paused * PAUSE_FACTOR;
+        self.pauses_paid_at.set(paid_at);
+        (paid_at - now).saturating_sub(PAUSE_BURST * PAUSE_FACTOR)
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.surroundings.clocks.wall().0
+    }
+
+    async fn with_archive<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Archive) -> T + Send + 'static,
+    ) -> T {
+        let archive = Arc::clone(&self.archive);
+        self.surroundings.platform.unblock(move || job(&archive)).await
+    }
+
+    /// Repeats a job until the archive allows it. Its caller asks nothing of the cluster meanwhile.
+    pub(super) async fn insist<T: Send + 'static>(
+        &self,
+        job: impl Fn(&Archive) -> io::Result<T> + Send + Sync + 'static,
+    ) -> T {
+        let job = Arc::new(job);
+        let (mut pause, pause_max) = RETRY_PAUSES;
+        loop {
+            let job = Arc::clone(&job);
+            match self.with_archive(move |archive| job(archive)).await {
+                Ok(value) => return value,
+                Err(error) => self
+                    .contacts
+                    .log(format_args!("warning: the archive fails, and is tried again: {error}")),
+            }
+            sleep(pause).await;
+            pause = pause_max.min(2 * pause);
+        }
+    }
+}
+
+pub(super) async fn wait_for<T>(value: impl Fn() -> Option<T>) -> T {
+    loop {
+        if let Some(value) = value() {
+            return value;
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
