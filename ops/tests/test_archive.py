@@ -116,6 +116,9 @@ class Archives(Case):
             eventually(lambda: split_or_merge(nodes[1], ["bank"], accounts))
         nodes[0].kill()
         self.await_point(archiver)
+        # Its endless loop of transfers must not keep a node from ending.
+        nodes[1].process.terminate()
+        nodes[1].process.communicate(timeout=30)
         kill(nodes)
         self.backup("restore", "restored")
         (node,) = self.cluster(1, seed="restored", **settings)

@@ -28,6 +28,7 @@ use crate::{
         error::{Code, Error, Result},
         known_bugs::ArchiveBug,
     },
+    group::write_pause::INTERVAL_FACTOR,
     node::{
         backup::{follow::Request, last_backup::Stored},
         seed::format::Part,
@@ -42,7 +43,7 @@ pub(super) const POLL_EVERY: Duration = Duration::from_millis(200);
 pub(super) const RETRY_PAUSES: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_secs(15));
 
-/// In the long run, the points pause writes for one of so many seconds at most.
+/// In the long run, the points pause writes for at most 1/200 of the time.
 const PAUSE_FACTOR: u32 = 200;
 
 /// So much pause is allowed beyond that, so that a failed search does not delay the next one.
@@ -152,7 +153,7 @@ impl Archiver {
 
     /// A generation gets points until the next one has its first.
     async fn run_generations(&self, mut resumed: Option<Generation<'_>>) -> Result<Infallible> {
-        let mut previous: LocalBoxFuture<'_, Infallible> = pending().boxed_local();
+        let mut previous = None;
         loop {
             let generation = match resumed.take() {
                 Some(generation) => Rc::new(generation),
@@ -160,26 +161,43 @@ impl Archiver {
             };
             let mut running = Rc::clone(&generation).run().boxed_local();
             let renewal = async {
-                tokio::select! {
-                    biased;
-                    () = wait_for(|| generation.has_point().then_some(())) => {}
-                    never = &mut previous => match never {},
-                }
-                previous = pending().boxed_local();
+                self.run_until_replaced(&mut previous, &generation).await;
                 wait_for(|| generation.reason_for_renewal()).await
             };
             tokio::select! {
                 biased;
                 ended = &mut running => {
-                    self.contacts.log(format_args!("warning: a full copy is needed, because {}", ended?));
+                    let reason = ended?;
+                    self.contacts.log(format_args!("warning: a full copy is needed: {reason}"));
                     sleep(RETRY_PAUSES.0).await;
                 }
                 reason = renewal => {
-                    self.contacts.log(format_args!("a full copy is due, because {reason}"));
-                    previous = running.then(|_| pending()).boxed_local();
+                    self.contacts.log(format_args!("a full copy is due: {reason}"));
+                    previous = Some(running);
                 }
             }
         }
+    }
+
+    /// Lets the previous generation, if there is one, run until the next one has a point.
+    async fn run_until_replaced(
+        &self,
+        previous: &mut Option<LocalBoxFuture<'_, Result<String>>>,
+        next: &Generation<'_>,
+    ) {
+        let first_point = || wait_for(|| next.has_point().then_some(()));
+        if let Some(running) = previous {
+            tokio::select! {
+                biased;
+                () = first_point() => {}
+                ended = running => {
+                    let reason = ended.unwrap_or_else(|error| error.to_string());
+                    self.contacts.log(format_args!("warning: points await the full copy: {reason}"));
+                }
+            }
+        }
+        *previous = None;
+        first_point().await;
     }
 
     async fn begin_generation(&self) -> Result<Generation<'_>> {
@@ -241,7 +259,7 @@ impl Archiver {
     pub(super) fn is_mistake(&self, error: &Error) -> bool {
         let is_refusal =
             matches!(error.code(), Code::OtherCluster | Code::Unauthenticated | Code::Forbidden);
-        error.code() == Code::InvalidArgument || is_refusal && !self.has_contact.get()
+        is_refusal && !self.has_contact.get()
     }
 
     /// Counts a pause of writes. Returns how long the next one must wait.
@@ -249,7 +267,9 @@ impl Archiver {
         let now = Instant::now();
         let paid_at = self.pauses_paid_at.get().max(now) + paused * PAUSE_FACTOR;
         self.pauses_paid_at.set(paid_at);
-        (paid_at - now).saturating_sub(PAUSE_BURST * PAUSE_FACTOR)
+        let until_paid = (paid_at - now).saturating_sub(PAUSE_BURST * PAUSE_FACTOR);
+        // The nodes have a limit of their own, and would not pause any sooner.
+        until_paid.max(paused * INTERVAL_FACTOR)
     }
 
     pub(super) fn now_ms(&self) -> u64 {

@@ -9,7 +9,7 @@
 //! NUMBER-RANDOM/data/HASH                 some parts of a backup, compressed and perhaps encrypted
 //! ```
 //!
-//! Each name ends with the SHA-256 of the stored bytes, so no object ever gets another content.
+//! Each name ends with the SHA-256 and the length of the stored bytes, so no object ever changes.
 //! `docs/internals/archives.md` has the safety rules.
 
 // Where objects are kept.

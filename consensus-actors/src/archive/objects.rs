@@ -53,6 +53,10 @@ pub(super) fn missing(path: &str) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("the object {path} is missing"))
 }
 
+pub(super) fn damaged(path: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the object {path} is damaged"))
+}
+
 pub(super) fn data_path(generation: &str, hash: &str) -> String {
     format!("{generation}/data/{hash}")
 }
@@ -91,8 +95,7 @@ impl Archive {
             _ => io::Error::other(format!("{path}: {error}")),
         })?;
         if !path.ends_with(&hash_of(&stored)) {
-            let reason = format!("the object {path} is damaged");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            return Err(damaged(path));
         }
         Ok(stored)
     }
@@ -123,9 +126,10 @@ impl Archive {
     }
 }
 
+/// The hash ends with the length, so that a listing shows whether an object was cut short.
 fn hash_of(stored: &[u8]) -> String {
     let hashed = if ArchiveBug::ObjectOverwritten.is_back() { &[] } else { stored };
-    hex::encode(Sha256::digest(hashed))
+    format!("{}-{}", hex::encode(Sha256::digest(hashed)), hashed.len())
 }
 
 pub(super) fn compress(plain: &[u8]) -> io::Result<Vec<u8>> {

@@ -11,8 +11,8 @@ use std::{
 use consensus_core::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::objects::{Archive, compress, data_path, decompress, is_loss, missing};
-use crate::node::backup::entries::Process;
+use super::objects::{Archive, compress, damaged, data_path, decompress, is_loss, missing};
+use crate::{base::known_bugs::ArchiveBug, node::backup::entries::Process};
 
 pub(super) const FORMAT: u32 = 1;
 
@@ -53,8 +53,8 @@ pub(crate) struct Summary {
     /// The programs that have run on the most nodes since the generation began. Only they may replay
     /// its entries. An update leaves none.
     pub(crate) builds: BTreeSet<String>,
-    /// All programs that have run in that time.
-    pub(crate) seen_builds: BTreeSet<String>,
+    /// The programs that have supplied its bases.
+    pub(super) base_builds: BTreeSet<String>,
     pub(crate) recipients: Vec<String>,
     /// The archiver's time at the first point.
     pub(super) completed_at: Option<u64>,
@@ -93,7 +93,9 @@ pub(crate) struct Resolved {
 impl PointName {
     fn parse(generation: &str, name: &str) -> Option<Self> {
         let (number, rest) = name.split_once('-')?;
-        let (time, hash) = rest.split_once('-').filter(|(_, hash)| is_hex(hash, 64))?;
+        let (time, hash) = rest.split_once('-')?;
+        hash.split_once('-')
+            .filter(|(digits, length)| is_hex(digits, 64) && length.parse::<u64>().is_ok())?;
         let (number, time) = (number.parse().ok()?, time.parse().ok()?);
         Some(Self { generation: generation.to_owned(), number, time, hash: hash.to_owned() })
     }
@@ -117,11 +119,6 @@ pub(super) fn number_of_generation(name: &str) -> Option<u64> {
 
 fn is_hex(text: &str, length: usize) -> bool {
     text.len() == length && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Returns the latest point. Within a generation that needs no clock.
-pub(crate) fn latest(listing: &[Listed]) -> Option<&PointName> {
-    listing.iter().filter_map(|listed| listed.points.last()).max_by_key(|point| point.time)
 }
 
 impl Archive {
@@ -196,15 +193,20 @@ impl Archive {
         Ok(resolved.expect("the loop has run"))
     }
 
-    /// Checks that these objects of a generation exist, without reading them.
+    /// Checks that these objects of a generation exist and have their lengths, without reading them.
     pub(super) fn check_present(
         &self,
         generation: &str,
         mut paths: BTreeSet<String>,
     ) -> io::Result<()> {
         for folder in ["data", "points"] {
-            for name in self.store.list(&format!("{generation}/{folder}"))? {
-                paths.remove(&format!("{generation}/{folder}/{name}"));
+            for (name, length) in self.store.lengths(&format!("{generation}/{folder}"))? {
+                let path = format!("{generation}/{folder}/{name}");
+                let is_needed = paths.remove(&path);
+                let has_length = name.ends_with(&format!("-{length}"));
+                if is_needed && !has_length && !ArchiveBug::ObjectOverwritten.is_back() {
+                    return Err(damaged(&path));
+                }
             }
         }
         paths.first().map_or(Ok(()), |path| Err(missing(path)))

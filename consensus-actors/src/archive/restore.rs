@@ -43,6 +43,15 @@ pub(crate) struct Choices {
     pub(crate) ignores_digests: bool,
 }
 
+/// What a restore has written.
+pub(crate) struct Restored {
+    pub(crate) contents: Contents,
+    /// The programs that may start on it, unless each may.
+    pub(crate) builds: Vec<String>,
+    /// The number of groups with entries whose replay no digest confirms.
+    pub(crate) unconfirmed: usize,
+}
+
 /// Reads the objects of one point.
 pub(crate) struct PointReader<'a> {
     archive: &'a Archive,
@@ -93,20 +102,22 @@ impl<'a> PointReader<'a> {
         Ok(self.assemble(&header, &marks, &mut |_, _| Ok(()))?.into_contents(header))
     }
 
-    /// Writes the point into `data` as the seed of a new cluster. Also returns the programs that may
-    /// start on it, unless each may.
+    /// Writes the point into `data` as the seed of a new cluster.
     pub(crate) fn restore(
         &mut self,
         choices: &Choices,
         surroundings: &Surroundings,
         data: &DiskPath,
-    ) -> io::Result<(Contents, Vec<String>)> {
+    ) -> io::Result<Restored> {
         let (header, marks) = self.read_head()?;
         let tracks = &self.resolved.point.tracks;
         let has_entries = |mark: &&Mark| {
             tracks.get(&mark.name).is_some_and(|track| track.base_index < mark.index)
         };
         let replayed = Vec::from_iter(marks.iter().filter(has_entries));
+        let is_confirmed =
+            |mark: &Mark| mark.digest.as_ref().is_some_and(|digest| digest.index == mark.index);
+        let unconfirmed = replayed.iter().filter(|mark| !is_confirmed(mark)).count();
         let is_any_build_safe = replayed.is_empty() || choices.allows_any_build;
         let builds = if is_any_build_safe { Vec::new() } else { self.suitable_builds()? };
         let mut new_header = header.clone();
@@ -133,7 +144,7 @@ impl<'a> PointReader<'a> {
             seed.decisions.clone_from(&assembly.decisions);
             Ok(())
         })?;
-        Ok((assembly.into_contents(header), builds))
+        Ok(Restored { contents: assembly.into_contents(header), builds, unconfirmed })
     }
 
     pub(crate) fn suitable_builds(&self) -> io::Result<Vec<String>> {

@@ -104,6 +104,14 @@ impl Store for Bucket {
         Ok(paths.filter_map(|path| path.filename().map(str::to_owned)).collect())
     }
 
+    fn lengths(&self, folder: &str) -> io::Result<Vec<(String, u64)>> {
+        let objects = wait_for(self.objects.list_with_delimiter(Some(&folder.into())))?.objects;
+        Ok(objects
+            .iter()
+            .filter_map(|object| Some((object.location.filename()?.to_owned(), object.size)))
+            .collect())
+    }
+
     fn remove(&self, folder: &str) -> io::Result<()> {
         let paths = self.objects.list(Some(&folder.into())).map_ok(|object| object.location);
         wait_for(self.objects.delete_stream(paths.boxed()).try_for_each(async |_| Ok(())))

@@ -15,6 +15,9 @@ pub(crate) trait Store: Send + Sync {
     /// Returns the names of the objects and folders in a folder, which need not exist.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;
 
+    /// Returns the name and the length of each object in a folder.
+    fn lengths(&self, folder: &str) -> io::Result<Vec<(String, u64)>>;
+
     /// Removes a folder with all that is in it.
     fn remove(&self, folder: &str) -> io::Result<()>;
 }
@@ -51,6 +54,18 @@ impl Store for Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             listed => listed,
         }
+    }
+
+    fn lengths(&self, folder: &str) -> io::Result<Vec<(String, u64)>> {
+        let mut lengths = Vec::new();
+        for name in self.list(folder)? {
+            match self.root.join(folder).join(&name).open(Open::Read) {
+                // A draft has been renamed meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => lengths.push((name, file?.length()?)),
+            }
+        }
+        Ok(lengths)
     }
 
     fn remove(&self, folder: &str) -> io::Result<()> {

@@ -33,6 +33,7 @@ impl Generation<'_> {
                 }
                 Err(error) => {
                     self.state.borrow_mut().tracks.remove(&group);
+                    self.state.borrow_mut().awaits_bases = true;
                     self.archiver
                         .contacts
                         .log(format_args!("warning: copying {group:?} again after: {error}"));
@@ -56,6 +57,8 @@ impl Generation<'_> {
         // The entries are fetched from now on, since a large base may outlast them in the spools.
         let track = Track { source: node, base_index: index, last_index: index };
         self.state.borrow_mut().tracks.insert(group.to_owned(), track);
+        let source = self.state.borrow().summary.processes.get(&node).cloned();
+        self.state.borrow_mut().summary.base_builds.extend(source.map(|process| process.build));
         let mut upload = Upload::new(self);
         while let Some(part) = next_part(&mut parts).await? {
             self.state.borrow_mut().summary.base_bytes += part.content_bytes() as u64;

@@ -1,14 +1,17 @@
 //! Has the cluster find a cut, and stores it as a point once the archive has all that it needs.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use consensus_core::GroupId;
 use tokio::time::{Instant, sleep};
 
-use super::{Follower, Setback, State, Upload, next_part, unexpected_answer};
+use super::{Collector, Setback, State, Upload, next_part, unexpected_answer};
 use crate::{
     archive::{
-        archiver::{POLL_EVERY, Parts},
+        archiver::{Archiver, POLL_EVERY, Parts},
         objects::{data_path, is_loss},
         points::{FORMAT, Point},
     },
@@ -34,8 +37,11 @@ const GAP_PATIENCE: Duration = Duration::from_secs(5);
 /// The groups that are copied for each point may take so many bytes a second in the long run.
 const WHOLE_COPY_RATE: u64 = 256 << 10;
 
-/// Listing a large generation takes long, so it gets one of so many seconds at most.
+/// Listing a large generation takes long, so the next listing waits so many times as long.
 const AUDIT_FACTOR: u32 = 20;
+
+/// If the next generation is so late, the points of this one no longer count for monitoring.
+const RENEWAL_DELAY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The stored objects of a cut.
 struct Cut {
@@ -45,7 +51,7 @@ struct Cut {
     whole_bytes: u64,
 }
 
-impl Follower<'_> {
+impl Collector<'_> {
     pub(super) async fn store_point(&mut self) -> Result<(), Setback> {
         let generation = self.generation;
         let archiver = generation.archiver;
@@ -53,6 +59,7 @@ impl Follower<'_> {
             archiver.check_last_point().await?;
         }
         let began = Instant::now();
+        generation.state.borrow_mut().awaits_bases = false;
         let followed = generation.state.borrow().followed();
         let wanted = Wanted::Cut {
             followed: followed.iter().map(|group| GroupId::named(group)).collect(),
@@ -82,14 +89,27 @@ impl Follower<'_> {
         generation.state.borrow_mut().last_point = Some(name);
 
         self.next_point_at = self.next_point_at.max(began + archiver.schedule.every);
-        let interval_ms = Some((self.next_point_at - began).as_millis() as u64);
-        archiver.contacts.report(self.turn, Stored { time_ms: cut.time, interval_ms });
-        archiver.contacts.log(format_args!(
-            "stored the point of {}; writes were paused for {} ms",
-            format_time(cut.time),
-            paused.as_millis()
-        ));
+        self.announce(cut.time, paused, self.next_point_at - began);
         Ok(())
+    }
+
+    /// Tells the operator and the cluster of a stored point.
+    fn announce(&self, time_ms: u64, paused: Duration, interval: Duration) {
+        let Archiver { contacts, schedule, .. } = self.generation.archiver;
+        let time = format_time(time_ms);
+        let paused_ms = paused.as_millis();
+        contacts
+            .log(format_args!("stored the point of {time}; writes were paused for {paused_ms} ms"));
+        if self.generation.age() > schedule.full_every + RENEWAL_DELAY_MAX {
+            contacts.log(format_args!(
+                "warning: the full copy is a day late, so backups count as overdue"
+            ));
+        } else {
+            contacts.report(
+                self.turn,
+                Stored { time_ms, interval_ms: Some(interval.as_millis() as u64) },
+            );
+        }
     }
 
     /// Lets the next attempt at a point wait, also if this one fails.
@@ -139,20 +159,16 @@ impl Follower<'_> {
         let mut progressed_at = Instant::now();
         while !lacking.is_empty() {
             let is_last_try = progressed_at.elapsed() >= GAP_PATIENCE;
-            let has_more = self.fetch().await?;
+            self.fetch(&|group| lacking.contains_key(group)).await?;
             let before = std::mem::replace(&mut lacking, state.borrow().lacking(marks)?);
-            if lacking != before || has_more {
+            if lacking != before {
                 progressed_at = Instant::now();
             } else if is_last_try {
-                state
-                    .borrow_mut()
-                    .tracks
-                    .retain(|name, _| lacking.iter().all(|(group, _)| group != name));
+                state.borrow_mut().give_up(&|group, _| lacking.contains_key(group));
                 let message = format!(
-                    "no node has the next entries of {} groups, such as {:?}, so these are copied \
-                     again; raise `backup_spool` if that happens often",
-                    lacking.len(),
-                    lacking[0].0
+                    "no node has the next entries of {} groups, so these are copied again; raise \
+                     `backup_spool` if that happens often",
+                    lacking.len()
                 );
                 return Err(Error::new(Code::Backup, message).into());
             } else {
@@ -171,7 +187,8 @@ impl Follower<'_> {
         if Instant::now() < self.next_audit_at || ArchiveBug::LossUnnoticed.is_back() {
             return Ok(());
         }
-        let needed = generation.state.borrow().needed.clone();
+        let mut needed = generation.state.borrow().needed.clone();
+        needed.extend(point.cut.iter().map(|hash| data_path(&folder, hash)));
         let audited = generation.archiver.insist(move |archive| {
             let began = Instant::now();
             match archive.check_present(&folder, needed.clone()) {
@@ -192,8 +209,8 @@ impl State {
     }
 
     /// Returns the groups that are short of their marks, each with its last index.
-    fn lacking(&self, marks: &[Mark]) -> Result<Vec<(String, u64)>> {
-        let mut lacking = Vec::new();
+    fn lacking(&self, marks: &[Mark]) -> Result<BTreeMap<String, u64>> {
+        let mut lacking = BTreeMap::new();
         for Mark { name, index, .. } in marks {
             let track = self
                 .tracks
@@ -203,7 +220,7 @@ impl State {
                 Error::new(Code::Backup, format!("the base of {name:?} was given up"))
             })?;
             if track.last_index < *index {
-                lacking.push((name.clone(), track.last_index));
+                lacking.insert(name.clone(), track.last_index);
             }
         }
         Ok(lacking)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use consensus_core::GroupId;
 
-use super::{Follower, Setback, State, next_part, unexpected_answer};
+use super::{Collector, Setback, State, next_part, unexpected_answer};
 use crate::{
     archive::points::Summary,
     base::{
@@ -21,11 +21,14 @@ use crate::{
     },
 };
 
-impl Follower<'_> {
-    /// Returns whether more entries wait.
-    pub(super) async fn fetch(&mut self) -> Result<bool, Setback> {
+impl Collector<'_> {
+    /// Fetches the next entries of the chosen groups. Returns whether more of them wait.
+    pub(super) async fn fetch(
+        &mut self,
+        is_chosen: &dyn Fn(&String) -> bool,
+    ) -> Result<bool, Setback> {
         let generation = self.generation;
-        let wanted = Wanted::Entries(generation.state.borrow().positions());
+        let wanted = Wanted::Entries(generation.state.borrow().positions(is_chosen));
         let (survey, mut parts) = generation.ask::<Survey>(self.turn, wanted).await?;
         let mut offered = Vec::new();
         while let Some(part) = next_part(&mut parts).await? {
@@ -45,17 +48,18 @@ impl Follower<'_> {
 }
 
 impl State {
-    pub(super) fn positions(&self) -> Positions {
-        self.tracks.iter().map(|(name, track)| (GroupId::named(name), track.last_index)).collect()
+    fn positions(&self, is_chosen: &dyn Fn(&String) -> bool) -> Positions {
+        let chosen = self.tracks.iter().filter(|(name, _)| is_chosen(name));
+        chosen.map(|(name, track)| (GroupId::named(name), track.last_index)).collect()
     }
 
     fn on_survey(&mut self, survey: Survey) {
         // A replica may have supplied a base before its divergence was noticed.
-        self.tracks.retain(|name, track| {
+        self.give_up(&|name, track| {
             let source = survey.processes.get(&track.source);
             let has_diverged =
                 source.is_some_and(|source| source.diverged.contains(&GroupId::named(name)));
-            !has_diverged || ArchiveBug::DivergedBaseKept.is_back()
+            has_diverged && !ArchiveBug::DivergedBaseKept.is_back()
         });
         self.summary.on_survey(&survey);
         self.incremental = survey.incremental;
@@ -64,7 +68,7 @@ impl State {
 
     /// Returns the entries that continue a track, and moves the tracks on.
     fn take_entries(&mut self, offered: &[Entries]) -> Vec<Entries> {
-        let mut positions = self.positions();
+        let mut positions = self.positions(&|_| true);
         let taken = take_wanted(offered, &mut positions);
         for (name, track) in &mut self.tracks {
             track.last_index = positions[&GroupId::named(name)];
@@ -101,9 +105,11 @@ impl Summary {
         let prevailing = BTreeSet::from_iter(
             running().filter(|build| Some(count_of(build)) == highest_count).cloned(),
         );
-        self.builds =
-            if self.processes.is_empty() { prevailing } else { &self.builds & &prevailing };
-        self.seen_builds.extend(running().cloned());
+        if self.processes.is_empty() {
+            self.builds = prevailing;
+        } else if survey.has_majority {
+            self.builds.retain(|build| prevailing.contains(build));
+        }
         self.processes.retain(|node, _| survey.members.contains(node));
         self.processes.extend(survey.processes.clone());
         self.cluster.clone_from(&survey.cluster);

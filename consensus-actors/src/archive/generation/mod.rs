@@ -55,10 +55,13 @@ struct State {
     /// The groups that should have a base, and those that are copied for each point.
     incremental: Vec<String>,
     whole: Vec<String>,
-    /// The groups whose entries are fetched. Some entries may still be in the [`Follower`].
+    /// The groups whose entries are fetched. Some entries may still be in the [`Collector`].
     tracks: BTreeMap<String, Track>,
     /// The group whose base is not complete yet.
     copying: Option<String>,
+    /// Whether the next point waits until each group has a base. Otherwise only new groups lack one.
+    /// A cut copies those, so that a series of splits does not hold the points up.
+    awaits_bases: bool,
     /// The objects of the bases that no point names yet.
     new_bases: BTreeMap<String, Vec<String>>,
     /// The paths of the objects that further points will need.
@@ -66,7 +69,7 @@ struct State {
 }
 
 /// The state of the task that fetches entries and stores points.
-struct Follower<'a> {
+struct Collector<'a> {
     generation: &'a Generation<'a>,
     turn: usize,
     /// The entries and decisions since the last point.
@@ -94,7 +97,11 @@ impl<'a> Generation<'a> {
     pub(super) fn new(archiver: &'a Archiver, name: String) -> Self {
         let summary =
             Summary { recipients: archiver.archive.recipients.clone(), ..Summary::default() };
-        Self { archiver, name, state: State { summary, ..State::default() }.into() }
+        Self {
+            archiver,
+            name,
+            state: State { summary, awaits_bases: true, ..State::default() }.into(),
+        }
     }
 
     pub(super) fn resume(archiver: &'a Archiver, last: Resolved) -> Self {
@@ -110,7 +117,7 @@ impl<'a> Generation<'a> {
 
     /// Returns why the generation cannot go on. An error ends the archiver.
     pub(super) async fn run(self: Rc<Self>) -> Result<String> {
-        let follower = Follower {
+        let collector = Collector {
             generation: &self,
             turn: 0,
             log: Upload::new(&self),
@@ -120,7 +127,7 @@ impl<'a> Generation<'a> {
         };
         tokio::select! {
             biased;
-            ended = follower.run() => ended,
+            ended = collector.run() => ended,
             never = self.keep_copying() => match never {},
         }
     }
@@ -134,15 +141,20 @@ impl<'a> Generation<'a> {
         let is_running =
             |build: &String| summary.processes.values().any(|process| process.build == *build);
         let has_new_program =
-            summary.builds.is_empty() || !summary.seen_builds.iter().all(is_running);
-        let age = Duration::from_millis(summary.completed_at?.abs_diff(self.archiver.now_ms()));
+            summary.builds.is_empty() || !summary.base_builds.iter().all(is_running);
         if has_new_program && !ArchiveBug::UpdateKeepsGeneration.is_back() {
             Some("the program has changed")
         } else if summary.log_bytes > summary.base_bytes.max(LOG_BYTES_MAX) {
             Some("a restore would have to apply too many entries")
         } else {
-            (age >= self.archiver.schedule.full_every).then_some("--full-every has passed")
+            (self.age() >= self.archiver.schedule.full_every).then_some("--full-every has passed")
         }
+    }
+
+    /// Returns the time since the first point.
+    fn age(&self) -> Duration {
+        let completed_at = self.state.borrow().summary.completed_at;
+        Duration::from_millis(completed_at.map_or(0, |time| time.abs_diff(self.archiver.now_ms())))
     }
 
     /// Returns the preface of a node's answer, and the rest.
@@ -167,12 +179,19 @@ impl State {
         self.incremental.iter().filter(|group| !self.has_base(group))
     }
 
+    /// Lets some groups get new bases.
+    fn give_up(&mut self, is_lost: &dyn Fn(&String, &Track) -> bool) {
+        let count_before = self.tracks.len();
+        self.tracks.retain(|group, track| !is_lost(group, track));
+        self.awaits_bases |= self.tracks.len() < count_before;
+    }
+
     fn has_base(&self, group: &String) -> bool {
         self.tracks.contains_key(group) && self.copying.as_ref() != Some(group)
     }
 }
 
-impl Follower<'_> {
+impl Collector<'_> {
     async fn run(mut self) -> Result<String> {
         let archiver = self.generation.archiver;
         let (mut pause, pause_max) = RETRY_PAUSES;
@@ -192,7 +211,7 @@ impl Follower<'_> {
     }
 
     async fn step(&mut self) -> Result<(), Setback> {
-        let has_more = self.fetch().await?;
+        let has_more = self.fetch(&|_| true).await?;
         if self.is_point_due() {
             return self.store_point().await;
         }
@@ -204,8 +223,9 @@ impl Follower<'_> {
     }
 
     fn is_point_due(&self) -> bool {
-        Instant::now() >= self.next_point_at
-            && self.generation.state.borrow().without_base().next().is_none()
+        let state = self.generation.state.borrow();
+        let must_wait = state.awaits_bases && state.without_base().next().is_some();
+        Instant::now() >= self.next_point_at && !must_wait
     }
 }
 

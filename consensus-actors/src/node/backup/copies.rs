@@ -332,8 +332,12 @@ async fn base_here(
     name: &str,
     earliest: Index,
 ) -> Result<(Index, LocalCopy), String> {
-    let lacks_state =
-        || format!("{} has no current state of it; add another node to --addr", node.id);
+    let lacks_state = || {
+        format!(
+            "{} has no current state of it; if that lasts, see `doctor`, or call another node",
+            node.id
+        )
+    };
     let group = node.groups.find(name).ok_or_else(lacks_state)?;
     // An archiver tries again and again, and must not fill the disk each time.
     let file_bytes = lock(&group.log.status.storage).as_ref().map(|report| report.file_bytes);

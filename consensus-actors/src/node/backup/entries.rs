@@ -101,19 +101,20 @@ pub(in crate::node) async fn supply(
     let bytes_max = segments * node.surroundings.limits.chunk_bytes;
     let mut entries = Vec::new();
     let mut bytes = 0;
-    let mut last_read = None;
-    // The open segment keeps growing, and is read only once.
-    while bytes < bytes_max
-        && let Some(number) = wanted.iter().filter_map(find).min()
-        && last_read.replace(number) < Some(number)
-        && let Some(segment) = spool_files::read(node, number).await
-    {
+    let mut first_unread = 0;
+    while bytes < bytes_max {
+        // The open segment keeps growing, and is read only once.
+        let next = wanted.iter().filter_map(find).filter(|number| *number >= first_unread).min();
+        let Some(number) = next else { break };
+        let Some(segment) = spool_files::read(node, number).await else { break };
+        first_unread = number + 1;
         let taken = take_wanted(&segment, &mut wanted);
         bytes += taken.iter().map(Entries::bytes).sum::<usize>();
         entries.extend(taken);
     }
-    wanted.retain(|group, index| bytes >= bytes_max && find((group, index)).is_some());
-    Ok(Supply { process, entries, unfinished: wanted.keys().copied().collect() })
+    let is_full = bytes >= bytes_max;
+    let unfinished = wanted.iter().filter(|position| is_full && find(*position).is_some());
+    Ok(Supply { process, entries, unfinished: unfinished.map(|(group, _)| *group).collect() })
 }
 
 /// Returns the entries that follow the wanted positions, and moves these on.

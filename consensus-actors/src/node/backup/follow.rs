@@ -110,7 +110,7 @@ pub(crate) async fn prepare(node: &Arc<Shared>, request: Request) -> Result<Answ
             Wanted::Base(name) => base(node, &name).await,
             Wanted::Cut { followed, known_decisions, pause_max } => {
                 let increment = Increment { followed, known_decisions, paused: Duration::ZERO };
-                cut(node, increment, pause_max).await
+                cut(node, increment, pause_max.min(node.backup_peers.pause_max())).await
             }
         }
     };

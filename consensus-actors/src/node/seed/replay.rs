@@ -33,6 +33,9 @@ use crate::{
 /// A replica on disk writes its decoded states to their rows when they take so much memory.
 const DECODED_BYTES_MAX: usize = 8 << 20;
 
+/// A replay logs its progress once in so many entries.
+const PROGRESS_EVERY: u64 = 50_000;
+
 /// A tool builds a family in memory if its file is no longer than so many chunks.
 const IN_MEMORY_CHUNKS_MAX: usize = 128;
 
@@ -74,7 +77,7 @@ impl Seed {
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
-        look_ahead(replica, &mut parts_ahead)?;
+        let mut last_index = look_ahead(replica, &mut parts_ahead)?;
         while let Some(part) = parts.next_part()? {
             if let Some(report) = expected.take_if(|report| report.index == replica.applied().0) {
                 check_digest(replica, kind, &report)?;
@@ -82,6 +85,10 @@ impl Seed {
             match part {
                 Part::Entry(command) => {
                     let index = replica.applied().next();
+                    let left = last_index.0.saturating_sub(index.0) + 1;
+                    if left.is_multiple_of(PROGRESS_EVERY) {
+                        tracing::info!(state = kind.name, left, "replaying the entries of a group");
+                    }
                     apply(replica, &Decided { index, command, ticket: None })?;
                 }
                 Part::KeyState(form, family) => {
@@ -91,7 +98,7 @@ impl Seed {
                 // The file has several of these if it was recovered from an earlier seed.
                 Part::NewCluster(index) => {
                     replica.begin_new_cluster(Index(index));
-                    look_ahead(replica, &mut parts_ahead)?;
+                    last_index = look_ahead(replica, &mut parts_ahead)?;
                 }
                 Part::Header(_)
                 | Part::Group { .. }
@@ -205,7 +212,8 @@ impl Seed {
 }
 
 /// Shows a replica the entries of its present cluster, since one may tell it to skip an earlier one.
-fn look_ahead(replica: &mut AnyReplica, parts: &mut Reader<impl Read>) -> io::Result<()> {
+/// Returns the index of the last.
+fn look_ahead(replica: &mut AnyReplica, parts: &mut Reader<impl Read>) -> io::Result<Index> {
     let mut index = replica.applied();
     while let Some(part) = parts.next_part()?.filter(|part| !matches!(part, Part::NewCluster(_))) {
         if let Part::Entry(command) = part {
@@ -213,7 +221,7 @@ fn look_ahead(replica: &mut AnyReplica, parts: &mut Reader<impl Read>) -> io::Re
             replica.look_ahead(&Decided { index, command, ticket: None });
         }
     }
-    Ok(())
+    Ok(index)
 }
 
 fn apply(replica: &mut AnyReplica, entry: &Decided) -> io::Result<()> {

@@ -32,7 +32,7 @@ pub(in crate::api::cli) struct Follow {
     /// Encrypts the data to this public key of age. Repeat the option for several.
     #[arg(long, value_name = "KEY")]
     pub(super) encrypt_to: Vec<String>,
-    /// The longest single pause of writes that a point may cause.
+    /// The longest single pause of writes that a point may cause. Nodes allow 60s, or 2s under PBFT.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration)]
     pub(super) pause_max: Duration,
     #[command(flatten)]

@@ -1,6 +1,9 @@
 //! `backup follow`: runs the archiver, and connects it to the nodes over HTTP.
 
-use std::{fmt::Arguments, io::BufReader, process::ExitCode, sync::Arc, thread, time::Duration};
+use std::{
+    cell::RefCell, fmt::Arguments, io::BufReader, process::ExitCode, sync::Arc, thread,
+    time::Duration,
+};
 
 use tokio::sync::mpsc;
 
@@ -8,7 +11,7 @@ use super::{
     TIME_LIMIT, archive_options::Follow, points::open_archive, report_stored, streams::Download,
 };
 use crate::{
-    api::cli::{endpoint::Endpoint, http, warn},
+    api::cli::{endpoint::Endpoint, http, options::Target, warn},
     archive::archiver::{Archiver, Contacts, Parts, Schedule},
     base::error::{Code, Error, Result},
     node::{
@@ -35,13 +38,13 @@ const FETCH_TIME_LIMIT: Duration = Duration::from_secs(60);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
-pub(super) fn follow(options: &Follow, surroundings: &Surroundings) -> Result<ExitCode> {
-    let schedule = schedule_of(options).map_err(|reason| Error::new(Code::Config, reason))?;
+pub(super) fn follow(options: Follow, surroundings: &Surroundings) -> Result<ExitCode> {
+    let schedule = schedule_of(&options).map_err(|reason| Error::new(Code::Config, reason))?;
     let mut archive = open_archive(&options.archive)?;
     archive.recipients.clone_from(&options.encrypt_to);
     archive.recipients.sort();
     archive.encrypt(Vec::new()).map_err(|error| Error::new(Code::Config, error.to_string()))?;
-    let nodes = Nodes(options.target.addresses()?.into_iter().map(Arc::new).collect());
+    let nodes = Nodes { endpoints: endpoints_of(&options.target)?.into(), target: options.target };
     let archiver = Archiver::new(archive, Box::new(nodes), surroundings.clone(), schedule);
     // As the first process of a container, it would otherwise ignore SIGTERM.
     super::clean_up_on_signal()?;
@@ -62,19 +65,31 @@ fn schedule_of(options: &Follow) -> Result<Schedule, &'static str> {
     Ok(Schedule { every, full_every, is_full_due: full_now, keep, pause_max })
 }
 
-struct Nodes(Vec<Arc<Endpoint>>);
+struct Nodes {
+    target: Target,
+    endpoints: RefCell<Vec<Arc<Endpoint>>>,
+}
+
+fn endpoints_of(target: &Target) -> Result<Vec<Arc<Endpoint>>> {
+    Ok(target.addresses()?.into_iter().map(Arc::new).collect())
+}
 
 impl Nodes {
     fn at(&self, turn: usize) -> Arc<Endpoint> {
-        Arc::clone(&self.0[turn % self.0.len()])
+        // An archiver outlives its certificates, so their files are read again.
+        if let Ok(renewed) = endpoints_of(&self.target) {
+            self.endpoints.replace(renewed);
+        }
+        let endpoints = self.endpoints.borrow();
+        Arc::clone(&endpoints[turn % endpoints.len()])
     }
 }
 
 impl Contacts for Nodes {
     fn ask(&self, turn: usize, request: Request) -> Parts {
         let (sender, parts) = mpsc::channel(PARTS_MAX);
-        tokio::spawn(watch(self.at(turn), sender.clone()));
         let node = self.at(turn);
+        tokio::spawn(watch(Arc::clone(&node), sender.clone()));
         thread::spawn(move || {
             let end = download(&node, &request, &sender).map(|()| Part::End);
             sender.blocking_send(end).ok();

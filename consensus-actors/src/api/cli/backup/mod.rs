@@ -122,7 +122,7 @@ pub(super) fn backup(verb: BackupVerb, surroundings: &Surroundings) -> Result<Ex
             Ok(ExitCode::SUCCESS)
         }
         #[cfg(feature = "archive")]
-        BackupVerb::Follow(options) => follow::follow(&options, surroundings),
+        BackupVerb::Follow(options) => follow::follow(*options, surroundings),
         #[cfg(feature = "archive")]
         BackupVerb::List(options) => points::list(&options),
         #[cfg(feature = "archive")]

@@ -12,8 +12,8 @@ use crate::{
     api::cli::{options::Output, progress::Ticker, say, snapshot::table, warn},
     archive::{
         objects::{Archive, is_loss},
-        points::{Listed, PointName, Summary, latest},
-        restore::{Choices, PointReader, nearest_intact},
+        points::{Listed, PointName, Summary},
+        restore::{Choices, PointReader, Restored, nearest_intact},
         s3::Bucket,
         store::Directory,
     },
@@ -41,6 +41,11 @@ pub(super) fn open_archive(location: &Path) -> Result<Archive> {
         || text == "-"
     {
         let message = format!("{text} is no archive; name a directory, or s3://BUCKET/FOLDER");
+        return Err(Error::new(Code::Config, message));
+    }
+    if location.join("identity.json").exists() {
+        let message =
+            format!("{text} is the data directory of a node; name an archive on another disk");
         return Err(Error::new(Code::Config, message));
     }
     let machine = Surroundings::of_this_machine();
@@ -89,21 +94,24 @@ pub(super) fn list(options: &List) -> Result<ExitCode> {
 }
 
 pub(super) fn check(location: &Path, selection: &Selection, output: Output) -> Result<ExitCode> {
-    let (contents, description) = with_point(location, selection, |reader| {
+    let ((contents, time), description) = with_point(location, selection, |reader| {
         if let Err(error) = reader.suitable_builds() {
             warn(format_args!("note: {error}"));
         }
         let is_readable =
             reader.resolved.point.summary.recipients.is_empty() || selection.identity.is_some();
-        if is_readable {
-            return reader.check().map(Ok);
-        }
-        reader.check_hashes().map(|()| Err(reader.resolved.name.time))
+        let contents = if is_readable {
+            Some(reader.check()?)
+        } else {
+            reader.check_hashes()?;
+            None
+        };
+        Ok((contents, reader.resolved.name.time))
     })?;
     match contents {
-        Ok(contents) => print_contents(&contents, output, say),
-        Err(time) if output == Output::Json => say(json!({ "time": time, "decrypted": false })),
-        Err(_) => say(
+        Some(contents) => print_contents(&contents, output, say),
+        None if output == Output::Json => say(json!({ "time": time, "decrypted": false })),
+        None => say(
             "all objects match their hashes; add --identity to check that they can be decrypted",
         ),
     }
@@ -126,13 +134,18 @@ pub(super) fn restore(
         allows_any_build: overrides.any_build,
         ignores_digests: overrides.ignore_digests,
     };
-    let ((contents, builds), description) = with_point(location, selection, |reader| {
-        reader.restore(&choices, surroundings, &surroundings.path(dir))
-    })?;
+    let (Restored { contents, builds, unconfirmed }, description) =
+        with_point(location, selection, |reader| {
+            reader.restore(&choices, surroundings, &surroundings.path(dir))
+        })?;
     print_restored(&contents, dir, choices.cluster.as_deref());
     say(format_args!("\nrestored {description}"));
     if !builds.is_empty() {
         say(format_args!("Start it with the program whose SHA-256 is {}.", builds.join(" or ")));
+    } else if unconfirmed > 0 {
+        warn(format_args!(
+            "warning: in {unconfirmed} groups, no digest covers the last commands, so a changed command goes unnoticed"
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -168,7 +181,10 @@ fn with_point<T>(
         Ok(Some(intact)) => {
             format!("the nearest intact point is --at {}", format_time(intact.time))
         }
-        Ok(None) => "no intact point was found, so put the object back from a copy".to_owned(),
+        Ok(None) => {
+            "no intact point was found; put the object back, or run `backup follow --full-now`"
+                .to_owned()
+        }
         Err(error) => format!("the search for an intact point has failed: {error}"),
     };
     let message = format!(
@@ -184,7 +200,7 @@ fn list_complete(archive: &Archive) -> io::Result<Vec<Listed>> {
     listing.retain(|listed| !listed.points.is_empty());
     if listing.is_empty() {
         return Err(io::Error::other(
-            "it has no points; check its name, or wait for the first full copy of `backup follow`",
+            "it has no points; name the folder that holds the generations, or wait for the first full copy of `backup follow`",
         ));
     }
     Ok(listing)
@@ -198,10 +214,6 @@ fn by_time(listing: &[Listed]) -> Vec<&PointName> {
 
 fn choose(listing: &[Listed], wanted_time: Option<u64>) -> io::Result<&PointName> {
     let points = by_time(listing);
-    let chosen = match wanted_time {
-        Some(time) => points.iter().copied().rfind(|point| point.time <= time),
-        None => latest(listing),
-    };
     let now_ms = Surroundings::of_this_machine().clocks.wall().0;
     let last_time = points[points.len() - 1].time;
     if wanted_time.is_some_and(|time| time > last_time.max(now_ms + CLOCK_ERROR_MAX_MS)) {
@@ -211,7 +223,9 @@ fn choose(listing: &[Listed], wanted_time: Option<u64>) -> io::Result<&PointName
         );
         return Err(io::Error::other(reason));
     }
-    chosen.ok_or_else(|| {
+    // A point in the future comes from wrong clocks, and is not the latest one.
+    let time_max = wanted_time.unwrap_or(now_ms + CLOCK_ERROR_MAX_MS);
+    points.iter().copied().rfind(|point| point.time <= time_max).ok_or_else(|| {
         io::Error::other(format!(
             "it has no point so early; the first is --at {}",
             format_time(points[0].time)
@@ -232,7 +246,7 @@ fn describe(listing: &[Listed], point: &PointName) -> String {
 fn parse_time(text: &str) -> Result<u64> {
     let time = text.parse::<jiff::Timestamp>().map_err(|_| {
         let message = format!(
-            "{text:?} is no time with a zone; write 2027-03-01T14:04:30Z for UTC, or \
+            "{text:?} is no valid time with a zone; write 2027-03-01T14:04:30Z for UTC, or \
              2027-03-01T15:04:30+01:00"
         );
         Error::new(Code::Config, message)

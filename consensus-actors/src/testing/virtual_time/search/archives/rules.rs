@@ -25,12 +25,13 @@ use crate::{
         machines::DATA,
         random::Random,
         search::{
-            callers::{Callers, Work, account, write},
+            callers::{Callers, Work, account, transfer, write},
             divergence,
             exports::KIND,
             meters::METERS,
             model::{Effect, Key},
             plan::Plan,
+            program::FAMILIES,
             rest::{await_service, check_doctor, eventually},
             scenarios::run,
             service::Service,
@@ -82,24 +83,36 @@ async fn update_program(service: &Rc<Service>) {
 }
 
 // Goal: each point is one moment, also if two archivers write to one archive.
-// Method: slow disks keep transactions half applied for longer than two rounds of reads take.
+// Method: the archive is slow, so many entries follow a cut before its point is stored.
 #[test]
 fn points_are_moments() {
     play(
         Plan { work: vec![Work::Transfer, Work::Note], keys: 4, ..calm(3) },
         async |service, station| {
-            for node in service.nodes() {
-                service.machines.disk(node).set_sync_delay(Duration::from_millis(15));
-            }
             let _callers = Callers::start(&service, Random::new(1));
             station.disk().set_congested(true);
             let _archivers = [station.start(SCHEDULE), station.start(SCHEDULE)];
-            for _ in 0..4 {
-                station.await_point().await;
-            }
+            station.await_point().await;
+            station.await_point().await;
             station.points().iter().for_each(|point| station.check(point));
         },
     );
+}
+
+// Goal: no point has half of a transaction.
+// Method: the coordinator loses its power as soon as it has acknowledged the transaction.
+#[test]
+fn point_waits_for_transactions() {
+    play(calm(1), async |service, station| {
+        transfer(&service, &service.hosts()[0].handles.families, &mut Random::new(1))
+            .await
+            .unwrap();
+        service.machines.crash(1, true);
+        service.restart(1);
+        service.await_host(1).await;
+        let _archiver = station.start(SCHEDULE);
+        station.check(&station.await_point().await);
+    });
 }
 
 // Goal: a cluster starts from a point under each protocol, and can be updated right afterwards.
@@ -133,7 +146,9 @@ fn gap_leads_to_a_new_base() {
         let point = station.await_point().await;
         station.check(&point);
         assert_eq!(station.archive().list().unwrap().len(), 1);
-        assert_eq!(station.archive().read_point(&point).unwrap().bases.len(), 1);
+        let renewed = station.archive().read_point(&point).unwrap().bases;
+        let has_new_base = |family| renewed.keys().any(|group| group.starts_with(family));
+        assert_eq!(FAMILIES.map(has_new_base), [true, false]);
     });
 }
 
@@ -153,12 +168,15 @@ fn missing_object_fails_a_restore() {
     });
 }
 
-// Goal: an archiver notices that an object was deleted, and makes a new full copy.
+// Goal: an archiver notices that an object was deleted or cut short, and makes a new full copy.
 #[test]
 fn archiver_replaces_a_damaged_generation() {
     play(calm(1), async |_, station| {
         let _archiver = station.start(SCHEDULE);
         remove_last_log(&station, &station.await_point().await);
+        let point = station.await_point().await;
+        station.check(&point);
+        station.archive().store.put(&point.path(), b"").unwrap();
         station.check(&station.await_point().await);
     });
 }
@@ -191,16 +209,17 @@ fn image_of_a_disk_ends_the_generation() {
         let image = TestDisk::new(Random::new(1));
         image.copy_from(&service.machines.disk(1));
         let lengths = service.model.borrow().lengths();
-        change_and_await_point(&station).await;
+        for _ in 0..10 {
+            change(&service).await;
+        }
+        station.await_point().await;
 
         service.machines.crash(1, true);
         service.machines.disk(1).copy_from(&image);
         service.model.borrow_mut().begin_new_cluster(&lengths, [].into(), true);
         service.restart(1);
         await_service(&service).await;
-        let point = station.await_point().await;
-        let (notes, _) = &station.read(&point, &Choices::default(), KIND).unwrap()[&KEY];
-        assert_eq!(notes.len() as u64, lengths[&KEY], "a point mixes two histories");
+        station.check(&change_and_await_point(&station).await);
     });
 }
 
@@ -299,14 +318,14 @@ macro_rules! scenarios_find_bugs {
 }
 
 scenarios_find_bugs! {
-    half_transaction_is_found: DoubtIgnored in points_are_moments, "a point is no moment";
+    half_transaction_is_found: DoubtIgnored in point_waits_for_transactions, "a point is no moment";
     later_entries_are_found: ReplayPassesPoint in points_are_moments, "a point is no moment";
     early_point_is_found: PointBeforeEntries in gap_leads_to_a_new_base, "is incomplete";
     overwritten_object_is_found: ObjectOverwritten in gap_leads_to_a_new_base, "a point cannot be restored";
     skipped_object_is_found: MissingEntriesSkipped in missing_object_fails_a_restore, "a damaged point is restored";
     unnoticed_loss_is_found: LossUnnoticed in archiver_replaces_a_damaged_generation, "is missing";
     rash_deletion_is_found: RetentionUnchecked in retention_keeps_a_point, "the last intact generation is deleted";
-    mixed_history_is_found: ForkIgnored in image_of_a_disk_ends_the_generation, "a point mixes two histories";
+    mixed_history_is_found: ForkIgnored in image_of_a_disk_ends_the_generation, "has lost the note";
     other_cluster_is_found: OtherClusterAccepted in archive_belongs_to_one_cluster, "another cluster is accepted";
     other_program_is_found: AnyBuildReplays in replay_needs_the_same_program, "another program replays";
     outdated_generation_is_found: UpdateKeepsGeneration in replay_needs_the_same_program, "no program may replay";

@@ -222,7 +222,7 @@ impl Station {
             PointReader::open(&self.archive(), point, &mut |_| {}).and_then(|mut reader| {
                 reader.restore(&Choices::default(), &workstation, &workstation.path(DATA))
             });
-        let (contents, _) = restored.expect("a point cannot be restored");
+        let contents = restored.expect("a point cannot be restored").contents;
         let (Knowledge { lengths, mut decisions, .. }, _) =
             self.history.borrow().cuts[&point.time].clone();
         if !contents.header.warnings.is_empty() {
