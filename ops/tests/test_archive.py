@@ -15,7 +15,19 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import yaml
-from cluster import EXAMPLES, OPS, PORTS, Case, Writer, cli, eventually, kill, run, split_or_merge, start
+from cluster import (
+    EXAMPLES,
+    OPS,
+    PORTS,
+    Case,
+    Writer,
+    cli,
+    eventually,
+    kill,
+    run,
+    split_or_merge,
+    start,
+)
 from manual import blocks, steps
 
 TOOL = EXAMPLES.parent / "consensus"

@@ -96,7 +96,8 @@ impl PointName {
         let (time, hash) = rest.split_once('-')?;
         hash.split_once('-')
             .filter(|(digits, length)| is_hex(digits, 64) && length.parse::<u64>().is_ok())?;
-        let (number, time) = (number.parse().ok()?, time.parse().ok()?);
+        let number = number.parse().ok()?;
+        let time = time.parse().ok()?;
         Some(Self { generation: generation.to_owned(), number, time, hash: hash.to_owned() })
     }
 
@@ -237,5 +238,34 @@ impl Resolved {
     pub(crate) fn paths(&self) -> BTreeSet<String> {
         let cut = self.point.cut.iter().map(|hash| data_path(&self.name.generation, hash));
         cut.chain(self.inherited.keys().cloned()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twox_hash::XxHash3_64;
+
+    use super::*;
+
+    // Goal: our names are read back, and other files are never taken for ours, which may be deleted.
+    // Method: random names, with a foreign character at each place.
+    #[test]
+    fn only_own_names_are_read() {
+        for seed in 0..100 {
+            let random = XxHash3_64::oneshot_with_seed(seed, b"name");
+            let generation = generation_name(seed, random);
+            let hash = format!("{random:064x}-{seed}");
+            let point = PointName { generation, number: random >> (seed % 64), time: random, hash };
+            let read = |path: &str| {
+                let (folder, name) = path.split_once("/points/")?;
+                Some((number_of_generation(folder)?, PointName::parse(folder, name)?))
+            };
+            assert_eq!(read(&point.path()), Some((seed, point.clone())));
+            for place in 0..=point.path().len() {
+                let mut changed = point.path();
+                changed.insert(place, ['.', '-', 'é', ' '][seed as usize % 4]);
+                assert_eq!(read(&changed), None, "{changed}");
+            }
+        }
     }
 }

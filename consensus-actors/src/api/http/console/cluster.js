@@ -265,7 +265,8 @@ function backupLine() {
   const age = Math.min(...known.map((backup) => backup.age_ms ?? Infinity));
   const newest = known.find((backup) => (backup.age_ms ?? Infinity) === age);
   const isOverdue = age > (newest?.age_max_ms ?? Infinity);
-  const text = age === Infinity ? "No backup is known." : `The last backup is ${duration(age)} old.`;
+  const text =
+    age === Infinity ? "No backup is known." : `The last backup is ${duration(age)} old.`;
   return row(note(text), isOverdue && badge("overdue", "bad"));
 }
 

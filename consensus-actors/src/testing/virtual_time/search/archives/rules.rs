@@ -34,7 +34,7 @@ use crate::{
             program::FAMILIES,
             rest::{await_service, check_doctor, eventually},
             scenarios::run,
-            service::Service,
+            service::{Host, Service},
         },
     },
 };
@@ -100,18 +100,49 @@ fn points_are_moments() {
 }
 
 // Goal: no point has half of a transaction.
-// Method: the coordinator loses its power as soon as it has acknowledged the transaction.
+// Method: a coordinator that leads no group crashes while its decision is being stored.
 #[test]
 fn point_waits_for_transactions() {
-    play(calm(1), async |service, station| {
-        transfer(&service, &service.hosts()[0].handles.families, &mut Random::new(1))
-            .await
-            .unwrap();
-        service.machines.crash(1, true);
-        service.restart(1);
-        service.await_host(1).await;
-        let _archiver = station.start(SCHEDULE);
-        station.check(&station.await_point().await);
+    play(calm(5), async |service, station| {
+        let _archiver = station.start(Schedule { every: Duration::from_millis(200), ..SCHEDULE });
+        let hosts = service.hosts();
+        let leads_nothing = |host: &&Host| {
+            host.shared()
+                .groups
+                .all()
+                .values()
+                .all(|group| group.status().leader != Some(host.shared().id))
+        };
+        let coordinator = hosts.iter().rfind(leads_nothing).unwrap();
+        let pay =
+            async || transfer(&service, &coordinator.handles.families, &mut Random::new(1)).await;
+        // This opens the sessions, so that the next entries are those of a transaction.
+        pay().await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+
+        let last_index = |family| {
+            hosts
+                .iter()
+                .map(|host| host.shared().catalog.group_or_family(family).unwrap().status().last)
+                .max()
+        };
+        let before = FAMILIES.map(|family| (family, last_index(family)));
+        for node in service.nodes() {
+            service.machines.disk(node).set_sync_delay(Duration::from_millis(10));
+        }
+        let decision_sent = async {
+            while before.iter().any(|(family, index)| last_index(family) == *index) {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = decision_sent => service.machines.crash(coordinator.id, false),
+            paid = pay() => panic!("the transaction has ended: {paid:?}"),
+        }
+        sleep(Duration::from_millis(50)).await;
+        station.await_point().await;
+        station.points().iter().for_each(|point| station.check(point));
     });
 }
 
