@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     base::{
+        backoff::Backoff,
         error::{Code, Error, Result},
         known_bugs::ArchiveBug,
     },
@@ -39,9 +40,8 @@ use crate::{
 /// How often a task checks whether another has made work for it.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// The pause after a failure doubles from the first of these to the second.
-pub(super) const RETRY_PAUSES: (Duration, Duration) =
-    (Duration::from_millis(500), Duration::from_secs(15));
+const FIRST_RETRY_AFTER: Duration = Duration::from_millis(500);
+pub(super) const RETRY_PAUSES: Backoff = Backoff::new(FIRST_RETRY_AFTER, Duration::from_secs(15));
 
 /// In the long run, the points pause writes for at most 1/200 of the time.
 const PAUSE_FACTOR: u32 = 200;
@@ -169,7 +169,7 @@ impl Archiver {
                 ended = &mut running => {
                     let reason = ended?;
                     self.contacts.log(format_args!("warning: a full copy is needed: {reason}"));
-                    sleep(RETRY_PAUSES.0).await;
+                    sleep(FIRST_RETRY_AFTER).await;
                 }
                 reason = renewal => {
                     self.contacts.log(format_args!("a full copy is due: {reason}"));
@@ -290,7 +290,7 @@ impl Archiver {
         job: impl Fn(&Archive) -> io::Result<T> + Send + Sync + 'static,
     ) -> T {
         let job = Arc::new(job);
-        let (mut pause, pause_max) = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES;
         loop {
             let job = Arc::clone(&job);
             match self.with_archive(move |archive| job(archive)).await {
@@ -299,8 +299,7 @@ impl Archiver {
                     .contacts
                     .log(format_args!("warning: the archive fails, and is tried again: {error}")),
             }
-            sleep(pause).await;
-            pause = pause_max.min(2 * pause);
+            sleep(pauses.next_pause()).await;
         }
     }
 }

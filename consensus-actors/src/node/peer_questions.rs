@@ -14,10 +14,7 @@ pub(crate) enum Question {
     /// Answered with the origins that the peer knows.
     Origins(Vec<GroupId>),
     /// Answered with [`Forwarded`](crate::node::decisions::calls::Forwarded).
-    Decide {
-        name: Name,
-        value: Option<Bytes>,
-    },
+    Decide { name: Name, value: Option<Bytes> },
     /// Answered with a text of JSON.
     Diagnosis,
     /// A request of a backup, with the number of its attempt. Only for nodes with regions.
@@ -30,10 +27,7 @@ pub(crate) enum Question {
     /// such an index.
     Directory,
     /// Answered with the last error of each saga. Only for peers with [`Feature::SagaErrors`].
-    SagaErrors {
-        group: String,
-        sagas: Vec<SagaId>,
-    },
+    SagaErrors { group: String, sagas: Vec<SagaId> },
     /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
     /// peers with [`Feature::Epochs`].
     HasApproved([u8; 32]),
@@ -42,17 +36,12 @@ pub(crate) enum Question {
     NotRunning(Vec<TransactionId>),
     /// Answered with the members of the peer's groups. It also announces the removal of a node. Only
     /// for peers with [`Feature::Surveys`].
-    Survey {
-        leaving: Option<NodeId>,
-    },
+    Survey { leaving: Option<NodeId> },
     /// Answered with the changes of members that the peer is making. Only for peers with
     /// [`Feature::Surveys`].
     AnnouncedChanges,
     /// A request to the peer's replica of a group that knows repairs.
-    Repair {
-        group: String,
-        request: RepairRequest,
-    },
+    Repair { group: String, request: RepairRequest },
     /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for
     /// peers with [`Feature::Quorums`].
     Phase1(Vec<String>),
@@ -67,6 +56,7 @@ pub(crate) enum Question {
     Entries(super::backup::entries::Positions),
     /// Answered with the marks of these groups, if all are at these indexes.
     Marks(Vec<(String, consensus_core::Index)>),
+    /// Tells the peer of a stored backup.
     BackupStored(super::backup::last_backup::Stored),
 }
 

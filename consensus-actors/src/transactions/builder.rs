@@ -397,9 +397,10 @@ impl<T> Transaction<T> {
         if let Some(call) = observed {
             simulated::end(call, replies.as_deref())?;
         }
-        // This error comes without a wait. A loop on the node's thread would keep the node from ending.
-        if replies.as_ref().is_err_and(|error| error.code() == Code::Stopping) {
-            tokio::task::yield_now().await;
+        // A refusal may come without a wait. A caller that tries again in a loop would then block its
+        // thread, which may be the node's.
+        if replies.is_err() {
+            tokio::task::coop::consume_budget().await;
         }
         T::decode(&replies?, &counts)
     }

@@ -18,7 +18,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 impl Generation<'_> {
     pub(super) async fn keep_copying(&self) -> Infallible {
-        let (mut pause, pause_max) = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES;
         let mut turn = 0;
         let mut shown_at = Instant::now();
         loop {
@@ -29,7 +29,7 @@ impl Generation<'_> {
             match copied {
                 Ok(hashes) => {
                     self.state.borrow_mut().new_bases.insert(group, hashes);
-                    pause = RETRY_PAUSES.0;
+                    pauses = RETRY_PAUSES;
                 }
                 Err(error) => {
                     self.state.borrow_mut().tracks.remove(&group);
@@ -38,8 +38,7 @@ impl Generation<'_> {
                         .contacts
                         .log(format_args!("warning: copying {group:?} again after: {error}"));
                     turn += 1;
-                    sleep(pause).await;
-                    pause = pause_max.min(2 * pause);
+                    sleep(pauses.next_pause()).await;
                 }
             }
         }

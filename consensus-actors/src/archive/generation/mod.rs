@@ -194,17 +194,16 @@ impl State {
 impl Collector<'_> {
     async fn run(mut self) -> Result<String> {
         let archiver = self.generation.archiver;
-        let (mut pause, pause_max) = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES;
         loop {
             match self.step().await {
-                Ok(()) => pause = RETRY_PAUSES.0,
+                Ok(()) => pauses = RETRY_PAUSES,
                 Err(Setback::Final(reason)) => return Ok(reason),
                 Err(Setback::Passing(error)) if archiver.is_mistake(&error) => return Err(error),
                 Err(Setback::Passing(error)) => {
                     archiver.contacts.log(format_args!("warning: trying again after: {error}"));
                     self.turn += 1;
-                    sleep(pause).await;
-                    pause = pause_max.min(2 * pause);
+                    sleep(pauses.next_pause()).await;
                 }
             }
         }

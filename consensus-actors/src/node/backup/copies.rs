@@ -281,7 +281,7 @@ pub(super) async fn mark_everywhere(
     Some(answers.concat())
 }
 
-fn knows_archives(node: &Shared, peer: NodeId) -> bool {
+pub(super) fn knows_archives(node: &Shared, peer: NodeId) -> bool {
     node.identity.features.has(peer, Feature::Archives) == Some(true)
 }
 

@@ -6,11 +6,10 @@ use consensus_core::{GroupId, NodeId, divergence::Verdict, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::spool_files;
+use super::{copies::knows_archives, spool_files};
 use crate::{
     base::error::Result,
     group::spool::Entries,
-    net::transport::Feature,
     node::{Shared, peer_questions::Question},
 };
 
@@ -65,8 +64,7 @@ pub(super) async fn collect(
         wanted.remove(&GroupId::named(&group.name));
     }
     for peer in members.iter().copied().filter(|member| *member != node.id) {
-        let has_spool = node.identity.features.has(peer, Feature::Archives) == Some(true);
-        if !has_spool || !node.identity.is_up(peer) {
+        if !knows_archives(node, peer) || !node.identity.is_up(peer) {
             continue;
         }
         let question = Question::Entries(wanted.clone());

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{files, replica};
 use crate::{
     base::{
+        backoff::Backoff,
         error::{Code, Result},
         runtime,
         sync::lock,
@@ -29,10 +30,10 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 const RUNNING_MAX: usize = 4;
 
 /// The pause after a failed attempt doubles from the first of these to the second.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 
 /// The pause between two checks of a condition doubles from the first of these to the second.
-const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(500));
+const POLL_PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
 
 /// How far a node is with a step.
 #[derive(Clone, Serialize, Deserialize)]
@@ -102,7 +103,7 @@ impl Task {
 
     /// Repeats an attempt until it succeeds, or refuses the erasure.
     pub(super) async fn retry(&self, subject: &str, attempt: impl AsyncFn() -> Result) -> Result {
-        let (mut pause, pause_max) = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES;
         loop {
             match attempt().await {
                 Err(error) if error.code() != Code::OrderRefused => {
@@ -110,8 +111,7 @@ impl Task {
                 }
                 result => return result,
             }
-            sleep(pause).await;
-            pause = pause_max.min(2 * pause);
+            sleep(pauses.next_pause()).await;
         }
     }
 
@@ -163,12 +163,11 @@ pub(super) async fn wait_until(condition: impl AsyncFn() -> Result<bool>) -> Res
 }
 
 pub(super) async fn wait_for<T>(value: impl AsyncFn() -> Result<Option<T>>) -> Result<T> {
-    let (mut pause, pause_max) = POLL_PAUSES;
+    let mut pauses = POLL_PAUSES;
     loop {
         if let Some(value) = value().await? {
             return Ok(value);
         }
-        sleep(pause).await;
-        pause = pause_max.min(2 * pause);
+        sleep(pauses.next_pause()).await;
     }
 }

@@ -18,8 +18,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use super::spans::Sharded;
-use crate::group::spool::Entries;
-use crate::node::data_directory::region_file::Splits;
+use crate::{group::spool::Entries, node::data_directory::region_file::Splits};
 
 const MAGIC: [u8; 16] = *b"consensus-backup";
 const VERSION: u32 = 1;

@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// A replica on disk writes its decoded states to their rows when they take so much memory.
-const DECODED_BYTES_MAX: usize = 8 << 20;
+const DECODED_BYTES_MAX: usize = 2 << 20;
 
 /// A replay logs its progress once in so many entries.
 const PROGRESS_EVERY: u64 = 50_000;
@@ -67,7 +67,11 @@ impl Seed {
         platform: &dyn Platform,
     ) -> io::Result<()> {
         let mut parts = read_parts(&self.file_of(group))?;
-        let mut parts_ahead = read_parts(&self.file_of(group))?;
+        let mut ahead = Lookahead {
+            parts: read_parts(&self.file_of(group))?,
+            clusters_read: 0,
+            last_index: Index::ZERO,
+        };
         let mut expected = None;
         if let Part::Replay(Replay { builds, digest }) = parts.peek()? {
             check_build(builds, platform)?;
@@ -77,7 +81,7 @@ impl Seed {
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
-        let mut last_index = look_ahead(replica, &mut parts_ahead)?;
+        let mut cluster = 0;
         while let Some(part) = parts.next_part()? {
             if let Some(report) = expected.take_if(|report| report.index == replica.applied().0) {
                 check_digest(replica, kind, &report)?;
@@ -85,7 +89,8 @@ impl Seed {
             match part {
                 Part::Entry(command) => {
                     let index = replica.applied().next();
-                    let left = last_index.0.saturating_sub(index.0) + 1;
+                    ahead.show_entries(cluster, replica)?;
+                    let left = ahead.last_index.0.saturating_sub(index.0) + 1;
                     if left.is_multiple_of(PROGRESS_EVERY) {
                         tracing::info!(state = kind.name, left, "replaying the entries of a group");
                     }
@@ -98,7 +103,7 @@ impl Seed {
                 // The file has several of these if it was recovered from an earlier seed.
                 Part::NewCluster(index) => {
                     replica.begin_new_cluster(Index(index));
-                    last_index = look_ahead(replica, &mut parts_ahead)?;
+                    cluster += 1;
                 }
                 Part::Header(_)
                 | Part::Group { .. }
@@ -211,17 +216,32 @@ impl Seed {
     }
 }
 
-/// Shows a replica the entries of its present cluster, since one may tell it to skip an earlier one.
-/// Returns the index of the last.
-fn look_ahead(replica: &mut AnyReplica, parts: &mut Reader<impl Read>) -> io::Result<Index> {
-    let mut index = replica.applied();
-    while let Some(part) = parts.next_part()?.filter(|part| !matches!(part, Part::NewCluster(_))) {
-        if let Part::Entry(command) = part {
-            index = index.next();
-            replica.look_ahead(&Decided { index, command, ticket: None });
+/// A second reader of a group's file. It stays idle if the file has no entries.
+struct Lookahead<R> {
+    parts: Reader<R>,
+    clusters_read: usize,
+    /// The index of the last entry that was shown.
+    last_index: Index,
+}
+
+impl<R: Read> Lookahead<R> {
+    /// Shows a replica all entries of a cluster before it applies the first, since one may tell it
+    /// to skip an earlier one. Further calls for the same cluster do nothing.
+    fn show_entries(&mut self, cluster: usize, replica: &mut AnyReplica) -> io::Result<()> {
+        let mut index = replica.applied();
+        while self.clusters_read <= cluster {
+            match self.parts.next_part()? {
+                Some(Part::NewCluster(_)) | None => self.clusters_read += 1,
+                Some(Part::Entry(command)) if self.clusters_read == cluster => {
+                    index = index.next();
+                    replica.look_ahead(&Decided { index, command, ticket: None });
+                    self.last_index = index;
+                }
+                Some(_) => {}
+            }
         }
+        Ok(())
     }
-    Ok(index)
 }
 
 fn apply(replica: &mut AnyReplica, entry: &Decided) -> io::Result<()> {

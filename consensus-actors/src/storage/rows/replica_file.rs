@@ -46,8 +46,9 @@ const SET_ASIDE: &str = "rows.damaged";
 const CUT_ROW: &[u8] = &[HOST_TABLE];
 const FORMAT: u8 = 1;
 
-/// An import commits whenever it has read so many chunks of a snapshot.
-const IMPORT_COMMIT_CHUNKS: usize = 8;
+/// An import commits whenever it has read so many chunks of a snapshot. Each worker of a
+/// restored node holds so much in memory.
+const IMPORT_COMMIT_CHUNKS: usize = 2;
 
 /// A step of a rewrite copies as much as so many chunks. The replica's commits wait meanwhile.
 const REWRITE_STEP_CHUNKS: usize = 4;

@@ -279,7 +279,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::UnhostedGroupKeepsJournal | KnownBug::FieldTypesForgotten => false,
         // `workflows/rules.rs` shows these.
         KnownBug::OfWorkflows(_) => false,
-        // `erasure/rules.rs` shows these.
+        // `erasure/rules.rs` and `archives/rules.rs` show these.
         KnownBug::OfErasure(_) | KnownBug::OfArchive(_) => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
