@@ -1,26 +1,21 @@
 //! Starts this node's roles for transactions whose decisions are stored outside of groups.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::sync::Arc;
 
+use actix::Addr;
 use consensus_core::{
-    GroupId, Members,
-    atomic_commit::{Transactions, three_phase},
+    Decided, GroupId, Members, SubmitError, Ticket,
+    atomic_commit::{HostControl, Report, Transactions, three_phase},
 };
 
+use super::host::{ResultSink, Standalone};
 use crate::{
-    base::{clock, error::Result, runtime},
+    base::{error::Result, runtime},
     config::table::{ELECTION_TIMEOUT, HEARTBEAT},
-    group::{
-        role::{Labels, RoleContext},
-        role_slot::RoleSlot,
-    },
-    net::transport::{Arena, GroupReceiver},
+    group::role_slot::RoleSlot,
     node::hosting::node_actor::NodeActor,
     transactions::atomic_commit::{
-        BranchHost, CommitProtocol, CommitRoles, RoleEffectSink, RoleInput, RoleRequests,
+        BranchHost, CommitProtocol, CommitRoles, Reported, RoleRequests,
     },
 };
 
@@ -48,31 +43,33 @@ impl NodeActor {
             process
         };
         let slot = Arc::new(RoleSlot::empty());
-        self.records.register(home, Arc::clone(&slot) as _);
-        let host = BranchHost {
-            clock: self.time.clone(),
-            roles: Arc::clone(&slot) as Arc<dyn RoleRequests>,
-            services: Arc::downgrade(&self.transactions),
-            prepared: BTreeMap::new(),
-            found_in_doubt: VecDeque::new(),
-            waiting: BTreeMap::new(),
-            last_ticket: 0,
-        };
+        let requests: Arc<dyn RoleRequests> = Arc::clone(&slot) as _;
+        self.commit_roles.push(Arc::clone(&requests));
+        let host = BranchHost::new(self.time.clone(), requests, Arc::downgrade(&self.transactions));
         let host = runtime::start_actor(host);
         self.transactions.add_branch_host(home, host.clone());
-        let sink = Box::new(RoleEffectSink {
-            home,
-            records: self.records.clone(),
-            links: self.links.clone(),
-            arena: Arena::default(),
-            host,
-        });
-        let labels = Labels { node: self.settings.id, group: "transactions".into() };
-        RoleContext::start(process, Arc::clone(&slot), self.time.clone(), durable, sink, labels);
-        self.commit_roles.push(Arc::clone(&slot) as Arc<dyn RoleRequests>);
-        let receiver = Arc::new(RoleInput(Arc::clone(&slot)));
-        self.dispatch.add(home, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
-        self.clock.do_send(clock::Register(receiver));
+        let receiver = self.start_standalone(home, process, durable, &slot, Box::new(host));
+        self.dispatch.add(home, receiver);
         Ok(slot)
+    }
+}
+
+impl<R: CommitRoles> Standalone for Transactions<R> {
+    const NAME: &str = "transactions";
+
+    fn make_room() -> HostControl {
+        HostControl::MakeRoom
+    }
+}
+
+impl<R: CommitRoles> ResultSink<Transactions<R>> for Addr<BranchHost> {
+    fn on_decided(&mut self, decided: Decided) {
+        if let Some(report) = Report::read(&decided) {
+            self.do_send(Reported(report));
+        }
+    }
+
+    fn on_refused(&mut self, ticket: Ticket, _: SubmitError) {
+        self.do_send(Reported(Report::Answer(ticket, None)));
     }
 }

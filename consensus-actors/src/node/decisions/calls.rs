@@ -13,14 +13,10 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     acceptor_sets::{AcceptorSets, Route, id_in_set},
-    roles::{
-        DecisionEffectSink, DecisionInput, DecisionJournal, DecisionRole, DecisionWaiters,
-        OtherProtocolInput,
-    },
+    roles::{DecisionResults, DecisionRole, DecisionWaiters, OtherProtocolInput, OwnProtocolInput},
 };
 use crate::{
     base::{
-        clock,
         duration::IntoDuration,
         error::{Code, Error, Result},
     },
@@ -30,13 +26,10 @@ use crate::{
     },
     group::{
         calls::encoding::{decode, encode},
-        role::{Labels, RoleContext},
         role_slot::RoleSlot,
     },
-    net::transport::{Arena, GroupReceiver},
     node::{
         Node, Shared,
-        data_directory::open_journal::journal_config,
         directory::upkeep::confirm_lost_acceptors,
         hosting::node_actor::NodeActor,
         peer_questions::{Question, answering_peers},
@@ -336,31 +329,17 @@ impl NodeActor {
         let slot = Arc::new(RoleSlot::empty());
         let waiters = Arc::new(DecisionWaiters::new(&slot, group));
         self.acceptors.add_names(process.names().map(|(name, _)| Arc::clone(name)));
-        let segment_bytes = journal_config(&self.settings).segment_bytes();
-        let journal = Arc::new(DecisionJournal {
-            slot: Arc::clone(&slot),
-            bytes: Arc::default(),
-            segment_bytes,
-        });
-        let bytes = Arc::clone(&journal.bytes);
-        self.records.register(group, journal);
-        let sink = Box::new(DecisionEffectSink {
-            records: self.records.clone(),
-            links: self.links.clone(),
+        let results = DecisionResults {
             waiters: Arc::clone(&waiters),
             sets: Arc::clone(&self.acceptors),
             sizes: Default::default(),
-            bytes,
-            arena: Arena::default(),
-        });
-        let labels = Labels { node: self.settings.id, group: "decisions".into() };
-        RoleContext::start(process, Arc::clone(&slot), self.time.clone(), durable, sink, labels);
-        let receiver = Arc::new(DecisionInput { slot, waiters: Arc::clone(&waiters) });
-        self.dispatch.add(group, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
+        };
+        let roles = self.start_standalone(group, process, durable, &slot, Box::new(results));
+        let own_protocol_input = OwnProtocolInput { roles, waiters: Arc::clone(&waiters) };
+        self.dispatch.add(group, Arc::new(own_protocol_input));
         let other_protocol_input =
             OtherProtocolInput { waiters: Arc::clone(&waiters), links: self.links.clone() };
         self.dispatch.add(other, Arc::new(other_protocol_input));
-        self.clock.do_send(clock::Register(receiver));
         Ok(waiters)
     }
 }

@@ -4,4 +4,5 @@
 pub(crate) mod acceptor_sets;
 pub(crate) mod atomic_commit;
 pub(crate) mod calls;
+mod host;
 pub(crate) mod roles;

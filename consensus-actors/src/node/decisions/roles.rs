@@ -4,36 +4,34 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
-    vec::Drain,
 };
 
 use bytes::Bytes;
 use consensus_core::{
-    Address, GroupId, Input, Members, NodeId, Process, Status, Submission, SubmitError, Ticket,
-    Token,
+    Decided, GroupId, Input, Members, NodeId, Process, Submission, SubmitError, Ticket,
     codec::{Decode, DecodeError, Encode},
     colocated_roles::Colocated,
     decisions::{Control, Decisions, Name, Named},
     directory::{DecisionVote, Voting},
     fast_paxos, paxos,
-    server::ProtocolOutput,
-    snapshot::Order,
 };
 use tokio::sync::oneshot;
 
-use super::acceptor_sets::AcceptorSets;
+use super::{
+    acceptor_sets::AcceptorSets,
+    host::{ResultSink, Standalone},
+};
 use crate::{
-    base::{clock::TickReceiver, sync::lock},
+    base::sync::lock,
     config::choices::DecisionProtocol,
     group::{
-        role::{EffectSink, Hosted, RoleActor, RoleContext},
+        role::{Hosted, RoleActor, RoleContext},
         role_slot::{InputSink, RoleSlot},
     },
-    net::transport::{Arena, GroupReceiver, Item, Kind, Links, send_all},
-    storage::journal::{Durability, Records},
+    net::transport::{GroupReceiver, Item, Kind, Links},
 };
 
 /// A protocol that this node can use for decisions. The node has a proposer, an acceptor and a
@@ -88,34 +86,16 @@ impl DecisionRole for fast_paxos::Role {
 pub(crate) type Chosen = Result<Option<Bytes>, SubmitError>;
 
 impl<R: DecisionRole> Hosted for Decisions<R> {
-    fn start(role: Colocated, post: Box<RoleContext<Self>>, first: bool) {
-        RoleActor::<Self, Colocated>::launch(role, post, first)
+    fn start(role: Colocated, context: Box<RoleContext<Self>>, first: bool) {
+        RoleActor::<Self, Colocated>::launch(role, context, first)
     }
 }
 
-/// Receives the journal's notifications for the roles.
-pub(crate) struct DecisionJournal<R: DecisionRole> {
-    pub(crate) slot: Arc<RoleSlot<Decisions<R>>>,
-    /// The sum of the longest records of all decisions.
-    pub(crate) bytes: Arc<AtomicUsize>,
-    pub(crate) segment_bytes: usize,
-}
+impl<R: DecisionRole> Standalone for Decisions<R> {
+    const NAME: &str = "decisions";
 
-impl<R: DecisionRole> Durability for DecisionJournal<R> {
-    fn persisted(&self, upto: Token) {
-        self.slot.send([Input::Persisted { upto }]);
-    }
-
-    /// Does nothing: requests that wait for disk space continue when there is space.
-    fn storage_full(&self, _: bool) {}
-
-    fn make_room(&self) {
-        self.slot.send([Input::Control(Control::MakeRoom)]);
-    }
-
-    fn segments_kept(&self) -> usize {
-        // The acceptor and the learner each keep the value.
-        2 * self.bytes.load(Ordering::Relaxed) / self.segment_bytes
+    fn make_room() -> Control {
+        Control::MakeRoom
     }
 }
 
@@ -250,33 +230,23 @@ impl DecisionWaiters {
     }
 }
 
-/// Delivers messages and ticks to this node's roles for decisions.
-pub(crate) struct DecisionInput<R: DecisionRole> {
-    pub(crate) slot: Arc<RoleSlot<Decisions<R>>>,
+/// Receives messages of the decision protocol that this node uses.
+pub(crate) struct OwnProtocolInput {
+    pub(crate) roles: Arc<dyn GroupReceiver>,
     pub(crate) waiters: Arc<DecisionWaiters>,
 }
 
-impl<R: DecisionRole> GroupReceiver for DecisionInput<R> {
-    fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let input = |item: Item| Ok(Input::Receive { from, message: item.into_message()? });
+impl GroupReceiver for OwnProtocolInput {
+    fn deliver(&self, from: NodeId, mut items: Vec<Item>) -> Result<(), DecodeError> {
         // An empty item reports that the peer uses the other protocol. It refers to messages that
         // this node sent before it was restarted with this protocol, so it is ignored.
-        let items = items.into_iter().filter(|item| !item.bytes.is_empty());
-        let inputs = items.map(input).collect::<Result<Vec<_>, _>>()?;
+        items.retain(|item| !item.bytes.is_empty());
+        self.roles.deliver(from, items)?;
         self.waiters.record_protocol(from, true);
-        self.slot.send(inputs);
         Ok(())
     }
 
     fn set_presence(&self, _: NodeId, _: bool) {}
-}
-
-impl<R: DecisionRole> TickReceiver for DecisionInput<R> {
-    fn tick(&self) {
-        if !self.slot.is_at_rest() {
-            self.slot.send([Input::Tick]);
-        }
-    }
 }
 
 /// Receives messages of the decision protocol that this node does not use. It drops them and
@@ -301,61 +271,30 @@ impl GroupReceiver for OtherProtocolInput {
     fn set_presence(&self, _: NodeId, _: bool) {}
 }
 
-/// Carries out the effects of the roles for decisions.
-pub(crate) struct DecisionEffectSink {
-    pub(crate) records: Records,
-    pub(crate) links: Links,
+/// Answers the callers, and notes which decisions this node stores.
+pub(crate) struct DecisionResults {
     pub(crate) waiters: Arc<DecisionWaiters>,
     pub(crate) sets: Arc<AcceptorSets>,
-    /// The length of the longest record of each decision, and their sum.
+    /// The length of the longest record of each decision.
     pub(crate) sizes: BTreeMap<Name, usize>,
-    pub(crate) bytes: Arc<AtomicUsize>,
-    pub(crate) arena: Arena,
 }
 
-impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
-    fn persist(&mut self, records: &[(Token, <Decisions<R> as Process>::Record)]) -> Option<Token> {
-        self.sets.add_names(records.iter().map(|(_, record)| Arc::clone(&record.name)));
-        for (_, record) in records {
-            let longest = self.sizes.entry(Arc::clone(&record.name)).or_default();
-            let more = record.size_hint().saturating_sub(*longest);
-            *longest += more;
-            self.bytes.fetch_add(more, Ordering::Relaxed);
-        }
-        self.records.append(self.waiters.group, records)
+impl<R: DecisionRole> ResultSink<Decisions<R>> for DecisionResults {
+    fn on_decided(&mut self, decided: Decided) {
+        let ticket = decided.ticket.expect("a decision is told to who asks");
+        self.waiters.answer(ticket, Ok(decided.command));
     }
 
-    fn send(&mut self, messages: Drain<'_, (Address, <Decisions<R> as Process>::Message)>) {
-        send_all(&self.links, &mut self.arena, self.waiters.group, messages);
+    fn on_refused(&mut self, ticket: Ticket, error: SubmitError) {
+        self.waiters.answer(ticket, Err(error));
     }
 
-    fn deliver(&mut self, decisions: Vec<ProtocolOutput>) {
-        for decision in decisions {
-            match decision {
-                ProtocolOutput::Apply(decided) => {
-                    for decided in decided {
-                        let ticket = decided.ticket.expect("a decision is told to who asks");
-                        self.waiters.answer(ticket, Ok(decided.command));
-                    }
-                }
-                ProtocolOutput::Answer { ticket, error } => self.waiters.answer(ticket, Err(error)),
-                // Decisions have no leader, no reads at an index and no snapshots.
-                ProtocolOutput::ReadReady { .. }
-                | ProtocolOutput::Done { .. }
-                | ProtocolOutput::TakeSnapshot(_)
-                | ProtocolOutput::DeclineSnapshot
-                | ProtocolOutput::Notice(_)
-                | ProtocolOutput::RestoreSnapshot(_)
-                | ProtocolOutput::Route { .. } => {}
-            }
-        }
+    fn on_record(&mut self, record: &<Decisions<R> as Process>::Record) -> usize {
+        self.sets.add_names(std::iter::once(Arc::clone(&record.name)));
+        let longest = self.sizes.entry(Arc::clone(&record.name)).or_default();
+        let growth = record.size_hint().saturating_sub(*longest);
+        *longest += growth;
+        // The acceptor and the learner each keep the value.
+        2 * growth
     }
-
-    fn order(&mut self, _: Order) {}
-
-    fn compact(&mut self, before: Token) {
-        self.records.compact(self.waiters.group, before);
-    }
-
-    fn publish(&mut self, _: Status) {}
 }

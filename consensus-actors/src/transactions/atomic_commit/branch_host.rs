@@ -18,7 +18,7 @@ use tokio::{sync::oneshot, time::sleep};
 
 use super::roles::RoleRequests;
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock, known_bugs::KnownBug},
+    base::{abort::AbortOnPanic, clock::NodeClock, known_bugs::KnownBug, runtime},
     transactions::{participant::BranchInfo, services::TransactionServices},
 };
 
@@ -30,16 +30,17 @@ const FOUND_IN_DOUBT_MAX: usize = 4_096;
 
 /// Votes for the branches of a node. There is one for each protocol.
 pub(crate) struct BranchHost {
-    pub(crate) clock: NodeClock,
-    pub(crate) roles: Arc<dyn RoleRequests>,
-    pub(crate) services: Weak<TransactionServices>,
+    clock: NodeClock,
+    roles: Arc<dyn RoleRequests>,
+    services: Weak<TransactionServices>,
     /// The services that have prepared a branch, and for which the node has not voted.
-    pub(crate) prepared: BTreeMap<TransactionId, BTreeSet<String>>,
+    prepared: BTreeMap<TransactionId, BTreeSet<String>>,
     /// The latest transactions with a branch that was found in doubt, the newest first. That branch
     /// may have been aborted, so the node casts no new vote to commit them.
-    pub(crate) found_in_doubt: VecDeque<TransactionId>,
-    pub(crate) waiting: BTreeMap<Ticket, oneshot::Sender<Option<Decision>>>,
-    pub(crate) last_ticket: u64,
+    found_in_doubt: VecDeque<TransactionId>,
+    /// The callers that wait for an answer of the roles.
+    waiting: BTreeMap<Ticket, oneshot::Sender<Option<Decision>>>,
+    last_ticket: u64,
 }
 
 /// A service of this node has prepared a branch.
@@ -85,10 +86,72 @@ impl Actor for BranchHost {
 }
 
 impl BranchHost {
-    fn wait(&mut self, answer: oneshot::Sender<Option<Decision>>) -> Ticket {
+    pub(crate) fn new(
+        clock: NodeClock,
+        roles: Arc<dyn RoleRequests>,
+        services: Weak<TransactionServices>,
+    ) -> Self {
+        Self {
+            clock,
+            roles,
+            services,
+            prepared: BTreeMap::new(),
+            found_in_doubt: VecDeque::new(),
+            waiting: BTreeMap::new(),
+            last_ticket: 0,
+        }
+    }
+
+    /// Returns the ticket under which the roles will answer this caller.
+    fn add_waiter(&mut self, answer: oneshot::Sender<Option<Decision>>) -> Ticket {
         self.last_ticket += 1;
-        self.waiting.insert(Ticket(self.last_ticket), answer);
-        Ticket(self.last_ticket)
+        let ticket = Ticket(self.last_ticket);
+        self.waiting.insert(ticket, answer);
+        ticket
+    }
+
+    /// Casts this node's vote. The roles store a *note* with it, and return that with the decision.
+    /// The note names the prepared services, so that the node still knows them after a restart.
+    fn on_vote_requested(&mut self, id: TransactionId) {
+        let (vote, service_names) = match self.prepared.remove(&id) {
+            Some(service_names) => (Vote::Prepared, service_names),
+            // The node has given the branches up, or has restarted and no longer knows whether all
+            // of them were prepared.
+            None => (Vote::Aborted, BTreeSet::new()),
+        };
+        let note = rmp_serde::to_vec(&service_names).expect("names can be encoded");
+        self.roles.request(HostControl::Vote { id, vote, note: note.into() });
+    }
+
+    /// Ends the branches of this node in the background.
+    fn on_decided(
+        &mut self,
+        id: TransactionId,
+        decision: Decision,
+        note: &[u8],
+        ctx: &mut Context<Self>,
+    ) {
+        let service_names = match self.prepared.remove(&id) {
+            // The transaction was decided before this node voted, so there is no note.
+            Some(service_names) => service_names,
+            None => read_value(note).unwrap_or_default(),
+        };
+        let roles = Arc::clone(&self.roles);
+        let services = Weak::clone(&self.services);
+        let carry_out = async move {
+            for name in service_names {
+                end_branch(&services, &name, id, decision).await;
+            }
+            // Only now may the roles forget the decision.
+            roles.request(HostControl::CarriedOut { id });
+        };
+        ctx.spawn(runtime::guarded(carry_out).into_actor(self));
+    }
+
+    fn on_answer(&mut self, ticket: Ticket, decision: Option<Decision>) {
+        if let Some(waiter) = self.waiting.remove(&ticket) {
+            waiter.send(decision).ok();
+        }
     }
 }
 
@@ -115,7 +178,7 @@ impl Handler<Begin> for BranchHost {
     type Result = ();
 
     fn handle(&mut self, Begin { id, transaction, answer }: Begin, _: &mut Self::Context) {
-        let ticket = self.wait(answer);
+        let ticket = self.add_waiter(answer);
         self.roles.request(HostControl::Begin { id, ticket, transaction });
     }
 }
@@ -135,7 +198,7 @@ impl Handler<Resolve> for BranchHost {
             self.found_in_doubt.truncate(FOUND_IN_DOUBT_MAX - 1);
             self.found_in_doubt.push_front(branch.id);
         }
-        let ticket = self.wait(answer);
+        let ticket = self.add_waiter(answer);
         self.roles.request(HostControl::Resolve { id: branch.id, ticket });
     }
 }
@@ -146,59 +209,30 @@ impl Handler<Reported> for BranchHost {
     fn handle(&mut self, Reported(report): Reported, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("branch host");
         match report {
-            Report::VoteRequested(id) => {
-                let services = self.prepared.remove(&id);
-                // After a restart the node does not know whether all branches were prepared.
-                let vote = if services.is_some() { Vote::Prepared } else { Vote::Aborted };
-                let note = rmp_serde::to_vec(&services.unwrap_or_default());
-                let note = note.expect("names can be encoded").into();
-                self.roles.request(HostControl::Vote { id, vote, note });
-            }
-            Report::Decided(id, decision, note) => {
-                let noted = read_value(&note).unwrap_or_default();
-                let services = self.prepared.remove(&id).unwrap_or(noted);
-                let roles = Arc::clone(&self.roles);
-                let node = self.services.clone();
-                let carry_out = async move {
-                    for service in services {
-                        end(&node, &service, id, decision).await;
-                    }
-                    roles.request(HostControl::CarriedOut { id });
-                };
-                ctx.spawn(crate::base::runtime::guarded(carry_out).into_actor(self));
-            }
-            Report::Answer(ticket, decision) => {
-                if let Some(answer) = self.waiting.remove(&ticket) {
-                    answer.send(decision).ok();
-                }
-            }
+            Report::VoteRequested(id) => self.on_vote_requested(id),
+            Report::Decided(id, decision, note) => self.on_decided(id, decision, &note, ctx),
+            Report::Answer(ticket, decision) => self.on_answer(ticket, decision),
         }
     }
 }
 
 /// Commits or aborts a branch, until that succeeds. After a restart, the program may add the
 /// service later.
-async fn end(
+async fn end_branch(
     services: &Weak<TransactionServices>,
     name: &str,
     id: TransactionId,
     decision: Decision,
 ) {
     while let Some(services) = services.upgrade() {
-        let ended = match (services.service(name), decision) {
-            (Some(service), Decision::Commit) => service.commit(id).await,
-            (Some(service), Decision::Abort) => service.abort(id).await,
-            (None, _) => {
-                sleep(PAUSE).await;
-                continue;
-            }
-        };
-        match ended {
-            Ok(()) => return,
-            Err(error) => {
-                tracing::debug!(participant = %name, transaction = %id, %error, "not ended yet");
-                sleep(PAUSE).await;
-            }
+        if let Some(service) = services.service(name) {
+            let ended = match decision {
+                Decision::Commit => service.commit(id).await,
+                Decision::Abort => service.abort(id).await,
+            };
+            let Err(error) = ended else { return };
+            tracing::debug!(participant = %name, transaction = %id, %error, "not ended yet");
         }
+        sleep(PAUSE).await;
     }
 }

@@ -12,9 +12,9 @@ mod roles;
 mod voter_mark;
 
 pub(crate) use attempt::commit;
-pub(crate) use branch_host::{BranchHost, Forget, Prepared, Resolve};
+pub(crate) use branch_host::{BranchHost, Forget, Prepared, Reported, Resolve};
 use consensus_core::GroupId;
-pub(crate) use roles::{CommitRoles, RoleEffectSink, RoleInput, RoleRequests};
+pub(crate) use roles::{CommitRoles, RoleRequests};
 pub(crate) use voter_mark::{with_voter, without_voter};
 
 /// How a transaction decides whether it is committed.
