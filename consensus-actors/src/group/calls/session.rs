@@ -45,10 +45,26 @@ impl Past {
 
     /// Adds the token of an answer that has not come through [`Self::attach`].
     pub(crate) fn add_token(&self, answered: Option<Arc<SessionToken>>) {
+        self.advance(None, answered);
+    }
+
+    /// Moves the session on to the token `answered`, of a call that had the token `sent_with`.
+    fn advance(&self, sent_with: Option<&Arc<SessionToken>>, answered: Option<Arc<SessionToken>>) {
+        // Without a token, nobody knows what the call has seen. This one makes queries linearizable.
         let answered = answered.unwrap_or_else(|| Arc::new(SessionToken::of_several_logs()));
         let mut token = lock(&self.token);
-        let merged = token.as_ref().and_then(|present| present.merge(&answered));
-        *token = Some(merged.map_or(answered, Arc::new));
+        let next = match (&*token, sent_with) {
+            (None, _) => answered,
+            // An answer covers the token of its call, and the session has learned nothing since.
+            (Some(present), Some(sent_with)) if Arc::ptr_eq(present, sent_with) => answered,
+            // The session knows of other calls too, so it needs the past of both tokens.
+            (Some(present), _) => match present.merge(&answered) {
+                Some(merged) => Arc::new(merged),
+                // They are of different families, and a session can follow only one.
+                None => answered,
+            },
+        };
+        *token = Some(next);
     }
 
     /// Returns a receiver that makes the calls to `group` in this session.
@@ -71,19 +87,11 @@ impl SessionCall {
         if let Some(inner) = &self.inner {
             inner.on_answer(answer);
         }
-        let answered = answer.session_token();
-        let answered = answered.unwrap_or_else(|| Arc::new(SessionToken::of_several_logs()));
-        let mut token = lock(&self.past.token);
-        // An answer includes the token of its call, but not those of answers that came meanwhile.
-        let is_unchanged = |present: &&Arc<SessionToken>| {
-            self.sent_with.as_ref().is_some_and(|sent_with| Arc::ptr_eq(sent_with, present))
-        };
-        let of_other_call = token.as_ref().filter(|present| !is_unchanged(present));
-        let merged = of_other_call.and_then(|present| present.merge(&answered));
-        *token = Some(merged.map_or(answered, Arc::new));
+        self.past.advance(self.sent_with.as_ref(), answer.session_token());
     }
 }
 
+/// Makes the calls to one group in a session.
 struct SessionSink {
     group: Arc<dyn CallSink>,
     past: Arc<Past>,
@@ -112,12 +120,14 @@ impl CallSink for SessionSink {
             return Arc::clone(&self.group).accept(call);
         }
         let sent_with = self.past.required_token();
+        // The caller may have given a token of its own. The answer must then respect both.
         call.eventual.after = match (&sent_with, call.eventual.after.take()) {
             (Some(of_session), Some(of_call)) => match of_session.merge(&of_call) {
                 Some(merged) => Some(Arc::new(merged)),
                 None => return call.refuse(foreign_token()),
             },
-            (of_session, of_call) => of_call.or_else(|| of_session.clone()),
+            (Some(of_session), None) => Some(Arc::clone(of_session)),
+            (None, of_call) => of_call,
         };
         let past = Arc::clone(&self.past);
         let inner = call.answer.session.take();
