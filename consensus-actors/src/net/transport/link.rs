@@ -24,7 +24,7 @@ use super::{
     queue::Queue,
     tls_stream,
 };
-use crate::base::{abort::AbortOnPanic, known_bugs::KnownBug, runtime};
+use crate::base::{abort::AbortOnPanic, backoff::Backoff, known_bugs::KnownBug, runtime};
 
 /// Items wait for the peer.
 pub(crate) struct ItemsWaiting;
@@ -54,8 +54,8 @@ impl Message for KeepAlive {
     type Result = ();
 }
 
-/// The pause before an attempt to reconnect: the first, and the longest.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The pauses before the attempts to reconnect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The pause after a refusal that only an operator can change.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ pub(crate) struct Link {
     route_search: RouteSearch,
     /// Whether anything was written since the last [`KeepAlive`].
     has_written: bool,
-    backoff: Duration,
+    backoff: Backoff,
     /// The number of the current connection. Events of a former connection are ignored.
     generation: u64,
 }
@@ -114,7 +114,7 @@ impl Link {
             relay: None,
             route_search: RouteSearch::new(),
             has_written: false,
-            backoff: BACKOFF.0,
+            backoff: BACKOFF,
             generation: 0,
         })
     }
@@ -204,7 +204,7 @@ impl Link {
             tracing::debug!(%node, peer = %self.peer, "connected");
         }
         self.relay = relay;
-        self.backoff = BACKOFF.0;
+        self.backoff = BACKOFF;
         self.attempts = 0;
         // A relay has used the address that it knows, so this one may be outdated.
         peer_table.record_connected(self.peer, if relay.is_some() { "" } else { &address });
@@ -282,8 +282,8 @@ impl Link {
             | Cause::RivalFounders
             | Cause::Superseded => false,
         });
-        let pause = if is_final { REFUSED_PAUSE } else { self.backoff };
-        self.backoff = (self.backoff * 2).min(BACKOFF.1);
+        let next_pause = self.backoff.next_pause();
+        let pause = if is_final { REFUSED_PAUSE } else { next_pause };
         let generation = self.generation;
         ctx.spawn(sleep(pause).into_actor(self).map(move |(), link, ctx| {
             // If the peer has moved, a newer attempt was made without this pause.
@@ -424,7 +424,7 @@ impl Handler<ChangeAddress> for Link {
     fn handle(&mut self, ChangeAddress(address): ChangeAddress, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
         self.address = address;
-        self.backoff = BACKOFF.0;
+        self.backoff = BACKOFF;
         self.attempts = 0;
         // An existing connection remains valid: it leads to the peer, whatever its address is now.
         if matches!(self.connection, Connection::Down) {

@@ -1,9 +1,14 @@
-//! A client's connection to a node: connecting, greeting and receiving.
+//! A client's connection to a node: connecting, receiving, and noticing that the node hangs.
+//!
+//! A *probe* is an empty frame, which a node answers with what it knows of the cluster.
 
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
-use tokio::time::timeout;
+use bytes::Bytes;
+use consensus_core::codec::DecodeError;
+use tokio::time::{Instant, timeout};
 
+use super::config::ClientConfig;
 use crate::{
     base::error::Code,
     config::constants::FRAME_BYTES_MAX,
@@ -18,9 +23,26 @@ use crate::{
 /// How long a node may take to accept the connection and to answer the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The client's connection. There is one at a time.
-#[allow(clippy::large_enum_variant, reason = "a client has one, and it is mostly up")]
-pub(super) enum Connection {
+/// How long the node may be silent while callers wait, before it is probed.
+pub(super) const PROBE_AFTER: Duration = Duration::from_millis(500);
+
+/// How long the node may take to answer a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection to one node at a time.
+#[derive(Default)]
+pub(super) struct Connection {
+    state: State,
+    /// Whether a probe waits to be written.
+    is_probe_due: bool,
+    /// When the node was found to be silent, if it has sent nothing since.
+    suspected_at: Option<Instant>,
+}
+
+#[derive(Default)]
+#[allow(clippy::large_enum_variant, reason = "a connection is mostly up")]
+enum State {
+    #[default]
     Down,
     /// The client is connecting to a node and greeting it.
     Connecting(ConnectFuture),
@@ -43,41 +65,113 @@ pub(super) struct ConnectError {
 
 /// An event on the connection.
 pub(super) enum Event {
-    Connected(Box<FramedConnection>, Host),
+    Connected(Host),
     ConnectFailed(ConnectError),
-    Io(io::Result<framed_connection::Event>),
+    Received(Bytes),
+    /// The next frame may be written.
+    Written,
+    Lost(ConnectError),
 }
 
 impl Connection {
+    /// Takes over a connection that a node has accepted.
+    pub(super) fn established(framed: FramedConnection, host: Host) -> Self {
+        Self { state: State::Up(framed, host), ..Self::default() }
+    }
+
+    /// Ends the present connection, and begins to connect to `address`.
+    pub(super) fn open(&mut self, config: &ClientConfig, address: String) {
+        *self = Self { state: State::Connecting(connect(config, address)), ..Self::default() };
+    }
+
+    pub(super) fn close(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self.state, State::Down)
+    }
+
+    /// Returns the connected node.
+    pub(super) fn host(&self) -> Option<&Host> {
+        match &self.state {
+            State::Up(_, host) => Some(host),
+            State::Down | State::Connecting(_) => None,
+        }
+    }
+
     /// Waits for the next event. The returned future can be dropped without losing an event.
     pub(super) async fn next(&mut self) -> Event {
-        match self {
-            Self::Down => std::future::pending().await,
-            Self::Connecting(attempt) => match attempt.await {
-                Ok((framed, host)) => Event::Connected(Box::new(framed), host),
+        let event = match &mut self.state {
+            State::Down => std::future::pending().await,
+            State::Connecting(attempt) => match attempt.await {
+                Ok((framed, host)) => {
+                    *self = Self::established(framed, host.clone());
+                    Event::Connected(host)
+                }
                 Err(error) => Event::ConnectFailed(error),
             },
-            Self::Up(framed, _) => Event::Io(framed.next(true).await),
+            State::Up(framed, _) => match framed.next(true).await {
+                Ok(framed_connection::Event::Received(frame)) => Event::Received(frame),
+                Ok(framed_connection::Event::Written) => Event::Written,
+                Ok(framed_connection::Event::Ended) => {
+                    Event::Lost(ConnectError::unreachable(&io::ErrorKind::ConnectionReset.into()))
+                }
+                Err(error) => Event::Lost(ConnectError::unreachable(&error)),
+            },
+        };
+        match &event {
+            Event::Received(_) => self.suspected_at = None,
+            Event::ConnectFailed(_) | Event::Lost(_) => self.close(),
+            Event::Connected(_) | Event::Written => {}
         }
+        event
     }
 
     /// Returns the connection if a frame may be written to it.
     pub(super) fn writable(&mut self) -> Option<&mut FramedConnection> {
-        match self {
-            Self::Up(framed, _) if !framed.is_writing() => Some(framed),
-            Self::Up(..) | Self::Down | Self::Connecting(_) => None,
+        match &mut self.state {
+            State::Up(framed, _) if !framed.is_writing() => Some(framed),
+            State::Up(..) | State::Down | State::Connecting(_) => None,
+        }
+    }
+
+    /// Asks for a probe once the node has been silent for `silence_max`, and fails if it then stays
+    /// silent. The time also runs if the probe cannot be written, since a node that hangs stops reading.
+    pub(super) fn check_silence(&mut self, silence_max: Duration) -> Result<(), ConnectError> {
+        let State::Up(framed, _) = &self.state else { return Ok(()) };
+        match self.suspected_at {
+            Some(since) if since.elapsed() > PROBE_TIMEOUT => {
+                return Err(ConnectError::unreachable(&io::ErrorKind::TimedOut.into()));
+            }
+            None if framed.last_received().elapsed() > silence_max => {
+                self.suspected_at = Some(Instant::now());
+                self.request_probe();
+            }
+            Some(_) | None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn request_probe(&mut self) {
+        self.is_probe_due = true;
+    }
+
+    /// Writes the requested probe, unless another frame is being written.
+    pub(super) fn write_due_probe(&mut self) {
+        if self.is_probe_due
+            && let Some(framed) = self.writable()
+        {
+            framed.write_frame(|_| {});
+            self.is_probe_due = false;
         }
     }
 }
 
 /// Connects to the node at `address` and greets it.
-pub(super) fn connect(
-    network: &Arc<Dialer>,
-    address: String,
-    greeting: &Greeting,
-) -> ConnectFuture {
-    let network = Arc::clone(network);
-    let greeting = greeting.clone();
+pub(super) fn connect(config: &ClientConfig, address: String) -> ConnectFuture {
+    let network = Arc::clone(&config.network);
+    let greeting = config.greeting.clone();
     Box::pin(async move {
         let result = timeout(CONNECT_TIMEOUT, greet(network.as_ref(), &address, &greeting)).await;
         match result {
@@ -106,7 +200,7 @@ impl ConnectError {
     }
 
     /// Returns the error for a node that could not be reached, or whose connection was lost.
-    pub(super) fn unreachable(error: &io::Error) -> Self {
+    fn unreachable(error: &io::Error) -> Self {
         let reason = match error.kind() {
             _ if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
                 format!("the node refuses the client's certificate ({error})")
@@ -118,5 +212,11 @@ impl ConnectError {
             _ => error.to_string(),
         };
         Self { code: Code::Unreachable, is_permanent: false, reason }
+    }
+}
+
+impl From<DecodeError> for ConnectError {
+    fn from(error: DecodeError) -> Self {
+        Self::unreachable(&io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }

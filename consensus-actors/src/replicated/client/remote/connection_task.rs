@@ -1,7 +1,7 @@
 //! The task of a remote client. It accepts calls, sends requests to the leader and returns the
 //! answers. It finishes each call by its deadline, whatever happens to the nodes.
 
-use std::{collections::VecDeque, io, mem, pin::pin, time::Duration};
+use std::{collections::VecDeque, mem, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{
     config::{Caller, ClientConfig, TIME_LIMIT, limit_to_key_lifetime},
-    connection::{self, ConnectError, Connection, Event},
+    connection::{ConnectError, Connection, Event, PROBE_AFTER},
     node_calls::NodeCalls,
 };
 use crate::{
@@ -34,7 +34,6 @@ use crate::{
         Item, Kind,
         client_handshake::Host,
         external_client::{BATCH_BYTES, REQUESTS_MAX},
-        framed_connection::{self, FramedConnection},
         put_item,
     },
 };
@@ -42,12 +41,8 @@ use crate::{
 /// The interval between ticks while there are no calls.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
-/// How long the node may be silent before the client sends it an empty frame, which it must answer:
-/// while there are calls, and while there are none.
-const PROBE_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
-
-/// How long the node may take to answer an empty frame before the connection is closed.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the node may be silent while there are no calls, before it is probed.
+const IDLE_PROBE_AFTER: Duration = Duration::from_secs(10);
 
 /// The channel that reports whether the group was found, and the deadline for finding it.
 type GroupSearch = (oneshot::Sender<Result>, Instant);
@@ -68,11 +63,6 @@ pub(crate) struct ConnectionTask {
     errors: SortedMap<String, ConnectError>,
     /// Requests to the leader that did not fit into the last frame.
     waiting: VecDeque<Attempted>,
-    /// Whether to send the node an empty frame as soon as possible. The node answers with its
-    /// [`ClusterInfo`].
-    needs_cluster_info: bool,
-    /// Since when an answer to an empty frame is missing.
-    probe_sent_at: Option<Instant>,
     search: Option<GroupSearch>,
     /// Whether the connected node has reported that the group knows batches.
     sends_batches: bool,
@@ -90,13 +80,11 @@ impl ConnectionTask {
             node_calls: NodeCalls::default(),
             discovery: LeaderDiscovery::new(config.seeds.clone(), config.seed),
             config,
-            connection: Connection::Down,
+            connection: Connection::default(),
             query_target: None,
             address: String::new(),
             errors: SortedMap::new(),
             waiting: VecDeque::new(),
-            needs_cluster_info: false,
-            probe_sent_at: None,
             search: None,
             sends_batches: false,
             moves: Vec::new(),
@@ -174,45 +162,31 @@ impl ConnectionTask {
         self.client.tick(now, &mut self.effects);
         self.node_calls.tick();
         self.discovery.tick(now, &mut self.moves);
-        let Connection::Up(framed, _) = &self.connection else { return };
-        let silence_max = if self.is_quiet() { PROBE_AFTER.1 } else { PROBE_AFTER.0 };
-        match self.probe_sent_at {
-            Some(since) if since.elapsed() > PROBE_TIMEOUT => {
-                self.on_connection_lost(&io::ErrorKind::TimedOut.into());
-            }
-            None if framed.last_received().elapsed() > silence_max => {
-                self.probe_sent_at = Some(Instant::now());
-                self.needs_cluster_info = true;
-            }
-            Some(_) | None => {}
+        let silence_max = if self.is_quiet() { IDLE_PROBE_AFTER } else { PROBE_AFTER };
+        if let Err(error) = self.connection.check_silence(silence_max) {
+            self.on_connect_error(error);
         }
     }
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::Connected(framed, host) => self.on_admitted(*framed, host),
-            Event::ConnectFailed(error) => self.on_connect_error(error),
-            Event::Io(Ok(framed_connection::Event::Received(frame))) => {
-                self.probe_sent_at = None;
+            Event::Connected(host) => self.on_admitted(&host),
+            Event::ConnectFailed(error) | Event::Lost(error) => self.on_connect_error(error),
+            Event::Received(frame) => {
                 if let Err(error) = self.on_frame(frame) {
-                    self.on_connection_lost(&io::Error::new(io::ErrorKind::InvalidData, error));
+                    self.on_connect_error(error.into());
                 }
             }
-            Event::Io(Ok(framed_connection::Event::Written)) => {}
-            Event::Io(Ok(framed_connection::Event::Ended)) => {
-                self.on_connection_lost(&io::ErrorKind::ConnectionReset.into());
-            }
-            Event::Io(Err(error)) => self.on_connection_lost(&error),
+            Event::Written => {}
         }
     }
 
-    fn on_admitted(&mut self, framed: FramedConnection, host: Host) {
+    fn on_admitted(&mut self, host: &Host) {
         tracing::debug!(group = %self.config.name, node = %host.node, "connected");
         self.config.greeting = self.config.greeting.clone().for_cluster(Some(host.cluster.clone()));
         self.config.key_lifetime = host.key_lifetime;
         self.errors.clear();
         self.sends_batches = false;
-        self.connection = Connection::Up(framed, host);
         if let Some((found, _)) = self.search.take() {
             found.send(Ok(())).ok();
         }
@@ -223,12 +197,8 @@ impl ConnectionTask {
         let address = &self.address;
         tracing::debug!(%group, %address, reason = %error.reason, "not connected");
         self.errors.insert(address.clone(), error);
-        self.connection = Connection::Down;
+        self.connection.close();
         self.discovery.lost(self.now(), &mut self.moves);
-    }
-
-    fn on_connection_lost(&mut self, error: &io::Error) {
-        self.on_connect_error(ConnectError::unreachable(error));
     }
 
     fn on_frame(&mut self, mut frame: Bytes) -> Result<(), DecodeError> {
@@ -249,13 +219,14 @@ impl ConnectionTask {
                         matches!(error, SubmitError::NotLeader { .. } | SubmitError::NoState { .. })
                     };
                     if matches!(&result, Err(Failure::Refused(error)) if is_lost(error)) {
-                        self.needs_cluster_info = true;
+                        // The answer names the leader.
+                        self.connection.request_probe();
                     }
                     self.client.answered(now, attempt, result, &mut self.effects);
                 }
                 Kind::ClusterInfo => {
                     let cluster_info = ClusterInfo::decode_all(item.bytes)?;
-                    if let Connection::Up(_, host) = &self.connection {
+                    if let Some(host) = self.connection.host() {
                         self.discovery.told(now, host.node, cluster_info, &mut self.moves);
                     }
                 }
@@ -285,9 +256,7 @@ impl ConnectionTask {
         for action in mem::take(&mut self.moves) {
             match action {
                 Move::Call(address) => {
-                    let ClientConfig { network, greeting, .. } = &self.config;
-                    let attempt = connection::connect(network, address.clone(), greeting);
-                    self.connection = Connection::Connecting(attempt);
+                    self.connection.open(&self.config, address.clone());
                     self.node_calls.on_connection_ended();
                     self.address = address;
                 }
@@ -298,8 +267,6 @@ impl ConnectionTask {
                     self.client.route(leader);
                 }
             }
-            self.probe_sent_at = None;
-            self.needs_cluster_info = false;
         }
         let query_target = self.discovery.watched();
         if query_target != self.query_target {
@@ -343,10 +310,7 @@ impl ConnectionTask {
                 .write_frame(|body| put_item(body, config.group, Kind::Request, &request));
         }
         if waiting.is_empty() {
-            if mem::take(&mut self.needs_cluster_info) {
-                framed.write_frame(|_| {});
-            }
-            return;
+            return connection.write_due_probe();
         }
         framed.write_frame(|body| {
             let mut room = BATCH_BYTES;
@@ -378,6 +342,6 @@ impl ConnectionTask {
     /// Returns whether a node has refused this client for a reason that waiting does not change.
     fn is_refused(&self) -> bool {
         let is_permanent = |error: &ConnectError| error.is_permanent;
-        !matches!(self.connection, Connection::Up(..)) && self.errors.values().any(is_permanent)
+        self.connection.host().is_none() && self.errors.values().any(is_permanent)
     }
 }

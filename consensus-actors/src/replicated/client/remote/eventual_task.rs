@@ -6,7 +6,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    io,
     time::Duration,
 };
 
@@ -22,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::{
     config::{ClientConfig, DEFAULT_DEADLINE, TIME_LIMIT, limit_to_key_lifetime},
-    connection::{self, ConnectError, Connection, Event},
+    connection::{self, ConnectError, Connection, Event, PROBE_AFTER},
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -34,15 +33,10 @@ use crate::{
         Item, Kind,
         client_handshake::Host,
         external_client::{BATCH_BYTES, REQUESTS_MAX},
-        framed_connection,
         framed_connection::FramedConnection,
         put_item,
     },
 };
-
-/// How long the node may be silent before it is sent an empty frame, and before it counts as lost.
-const SILENCE_MAX: (Duration, Duration) =
-    (Duration::from_millis(500), Duration::from_millis(2_500));
 
 /// How long after a deadline the node's own answer is awaited. It says more than a timeout does.
 const GRACE: Duration = Duration::from_millis(200);
@@ -70,7 +64,6 @@ pub(super) struct EventualTask {
     /// The calls that are not yet written to the present connection.
     unsent: VecDeque<u64>,
     last_call: u64,
-    is_probed: bool,
 }
 
 /// Connects to the first address whose node accepts the client, and puts that address first.
@@ -82,8 +75,7 @@ pub(super) async fn find_node(
     let search = async {
         loop {
             for (place, address) in config.seeds.iter().enumerate() {
-                match connection::connect(&config.network, address.clone(), &config.greeting).await
-                {
+                match connection::connect(config, address.clone()).await {
                     Ok(found) => return Some((place, found)),
                     Err(error) => errors.insert(address.clone(), error),
                 };
@@ -120,13 +112,12 @@ impl EventualTask {
         let name = config.name.clone();
         Self {
             group: Addressee { id, name, has_keys, deadline: DEFAULT_DEADLINE },
-            connection: Connection::Up(framed, host),
+            connection: Connection::established(framed, host),
             addresses: config.seeds.iter().cloned().collect(),
             config,
             calls: BTreeMap::new(),
             unsent: VecDeque::new(),
             last_call: 0,
-            is_probed: false,
         }
     }
 
@@ -148,6 +139,7 @@ impl EventualTask {
                     }
                 }
             }
+            self.connection.write_due_probe();
             self.write();
         }
     }
@@ -172,18 +164,11 @@ impl EventualTask {
     fn tick(&mut self) {
         let now = Instant::now();
         self.fail(|call| call.deadline + GRACE <= now, "no node has answered before the deadline");
-        match &mut self.connection {
-            Connection::Down => self.connect(),
-            Connection::Connecting(_) => {}
-            Connection::Up(framed, _) => {
-                let silence = framed.last_received().elapsed();
-                if self.is_probed && silence > SILENCE_MAX.1 {
-                    self.on_lost(&io::ErrorKind::TimedOut.into());
-                } else if silence > SILENCE_MAX.0 && !self.is_probed && !framed.is_writing() {
-                    self.is_probed = true;
-                    framed.write_frame(|_| {});
-                }
-            }
+        if self.connection.is_closed() {
+            let address = self.addresses.front().cloned().expect("a client has an address");
+            self.connection.open(&self.config, address);
+        } else if let Err(error) = self.connection.check_silence(PROBE_AFTER) {
+            self.on_lost(&error);
         }
     }
 
@@ -199,47 +184,35 @@ impl EventualTask {
         }
     }
 
-    fn connect(&mut self) {
-        let ClientConfig { network, greeting, .. } = &self.config;
-        let address = self.addresses.front().cloned().expect("a client has an address");
-        self.connection = Connection::Connecting(connection::connect(network, address, greeting));
-    }
-
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::Connected(framed, host) if host.is_eventual => {
+            Event::Connected(host) if host.is_eventual => {
                 let is_elsewhere =
                     |call: &OpenCall| call.taken_by.is_some_and(|node| node != host.node);
                 self.fail(is_elsewhere, "the node that took the command is lost");
                 self.unsent = self.calls.keys().copied().collect();
                 self.config.key_lifetime = host.key_lifetime;
-                self.connection = Connection::Up(*framed, host);
-                self.is_probed = false;
             }
-            Event::Connected(..) | Event::ConnectFailed(_) => {
+            Event::Connected(_) | Event::ConnectFailed(_) => {
                 self.addresses.rotate_left(1);
-                self.connection = Connection::Down;
+                self.connection.close();
             }
-            Event::Io(Ok(framed_connection::Event::Received(frame))) => {
-                self.is_probed = false;
+            Event::Received(frame) => {
                 if let Err(error) = self.on_frame(frame) {
-                    self.on_lost(&io::Error::new(io::ErrorKind::InvalidData, error));
+                    self.on_lost(&error.into());
                 }
             }
-            Event::Io(Ok(framed_connection::Event::Written)) => {}
-            Event::Io(Ok(framed_connection::Event::Ended)) => {
-                self.on_lost(&io::ErrorKind::ConnectionReset.into());
-            }
-            Event::Io(Err(error)) => self.on_lost(&error),
+            Event::Written => {}
+            Event::Lost(error) => self.on_lost(&error),
         }
     }
 
-    fn on_lost(&mut self, error: &io::Error) {
-        tracing::debug!(group = %self.group.name, %error, "the connection is lost");
+    fn on_lost(&mut self, error: &ConnectError) {
+        tracing::debug!(group = %self.group.name, error = %error.reason, "the connection is lost");
         let has_no_key =
             |call: &OpenCall| call.taken_by.is_some() && call.request.idempotency_key.is_none();
         self.fail(has_no_key, "the connection to the node that took the command is lost");
-        self.connection = Connection::Down;
+        self.connection.close();
     }
 
     fn on_frame(&mut self, mut frame: Bytes) -> Result<(), DecodeError> {
@@ -267,11 +240,10 @@ impl EventualTask {
 
     /// Writes as many unsent calls as fit into one frame.
     fn write(&mut self) {
-        let Self { connection: Connection::Up(framed, host), calls, unsent, group, .. } = self
-        else {
-            return;
-        };
-        if framed.is_writing() || unsent.is_empty() {
+        let Self { connection, calls, unsent, group, .. } = self;
+        let Some(node) = connection.host().map(|host| host.node) else { return };
+        let Some(framed) = connection.writable() else { return };
+        if unsent.is_empty() {
             return;
         }
         let now = Instant::now();
@@ -284,7 +256,7 @@ impl EventualTask {
                 let Some(call) = calls.get_mut(&number) else { continue };
                 call.request.timeout = call.deadline.saturating_duration_since(now);
                 if !matches!(call.request.action, Action::Query(_)) {
-                    call.is_repeated = call.taken_by.replace(host.node).is_some();
+                    call.is_repeated = call.taken_by.replace(node).is_some();
                 }
                 let request = client::Request::Propose(call.request.encoded().into());
                 put_item(

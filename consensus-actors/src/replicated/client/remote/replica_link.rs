@@ -1,7 +1,7 @@
 //! The connection of a signing client to one replica. It sends the latest request, passes replies
 //! on, and connects again after a failure.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -16,22 +16,17 @@ use tokio::{
 
 use super::{
     config::ClientConfig,
-    connection::{ConnectError, connect},
+    connection::{ConnectError, Connection, Event},
 };
 use crate::net::{
     keys::signed_calls::PROOFS_ATTEMPT,
-    transport::{
-        Item, Kind,
-        client_handshake::Host,
-        framed_connection::{Event, FramedConnection},
-        put_item,
-    },
+    transport::{Item, Kind, client_handshake::Host, put_item},
 };
 
 /// The pause before the next attempt to connect.
 const RECONNECT_AFTER: Duration = Duration::from_millis(250);
 
-/// The interval of empty frames, which keep the connection open. The node answers each.
+/// The interval of probes. They keep the connection open, and the addresses of the members current.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) enum LinkEvent {
@@ -54,55 +49,51 @@ impl ReplicaLink {
     /// Runs until the client's task aborts it.
     pub(super) async fn run(mut self) {
         loop {
-            let error =
-                match connect(&self.config.network, self.address.clone(), &self.config.greeting)
-                    .await
-                {
-                    Ok((framed, host)) => {
-                        self.events
-                            .send(LinkEvent::Connected(self.address.clone(), host))
-                            .await
-                            .ok();
-                        ConnectError::unreachable(&self.serve(framed).await)
-                    }
-                    Err(error) => error,
-                };
+            let Err(error) = self.serve().await;
             self.events.send(LinkEvent::Failed(self.address.clone(), error)).await.ok();
             sleep(RECONNECT_AFTER).await;
         }
     }
 
-    /// Uses a connection until it fails.
-    async fn serve(&mut self, mut framed: FramedConnection) -> io::Error {
+    /// Connects, and uses the connection until it fails.
+    async fn serve(&mut self) -> Result<Infallible, ConnectError> {
+        let mut connection = Connection::default();
+        connection.open(&self.config, self.address.clone());
         let mut probes = tokio::time::interval(PROBE_EVERY);
         loop {
-            let is_writing = framed.is_writing();
+            connection.write_due_probe();
+            let is_connected = connection.host().is_some();
+            let is_writable = connection.writable().is_some();
             tokio::select! {
                 biased;
-                Ok(()) = self.requests.changed(), if !is_writing => {
-                    let Some(item) = self.requests.borrow_and_update().clone() else { continue };
-                    let group = self.config.group;
-                    framed.write_frame(|body| put_item(body, group, Kind::Request, &item));
-                }
-                event = framed.next(true) => match event {
-                    Ok(Event::Received(frame)) => {
-                        if let Err(error) = self.on_frame(frame).await {
-                            return io::Error::new(io::ErrorKind::InvalidData, error);
-                        }
-                    }
-                    Ok(Event::Written) => {}
-                    Ok(Event::Ended) => return io::ErrorKind::ConnectionReset.into(),
-                    Err(error) => return error,
-                },
-                _ = probes.tick() => {
-                    if framed.last_received().elapsed() > 2 * PROBE_EVERY {
-                        return io::ErrorKind::TimedOut.into();
-                    }
-                    if !framed.is_writing() {
-                        framed.write_frame(|_| {});
-                    }
+                Ok(()) = self.requests.changed(), if is_writable => self.write(&mut connection),
+                event = connection.next() => self.on_event(event).await?,
+                _ = probes.tick(), if is_connected => {
+                    connection.check_silence(PROBE_EVERY)?;
+                    connection.request_probe();
                 }
             }
+        }
+    }
+
+    /// Writes the latest request.
+    fn write(&mut self, connection: &mut Connection) {
+        if let Some(framed) = connection.writable()
+            && let Some(request) = &*self.requests.borrow_and_update()
+        {
+            framed.write_frame(|body| put_item(body, self.config.group, Kind::Request, request));
+        }
+    }
+
+    async fn on_event(&self, event: Event) -> Result<(), ConnectError> {
+        match event {
+            Event::Connected(host) => {
+                self.events.send(LinkEvent::Connected(self.address.clone(), host)).await.ok();
+                Ok(())
+            }
+            Event::Received(frame) => Ok(self.on_frame(frame).await?),
+            Event::Written => Ok(()),
+            Event::ConnectFailed(error) | Event::Lost(error) => Err(error),
         }
     }
 
