@@ -128,8 +128,10 @@ impl Archive {
 
 /// The hash ends with the length, so that a listing shows whether an object was cut short.
 fn hash_of(stored: &[u8]) -> String {
-    let hashed = if ArchiveBug::ObjectOverwritten.is_back() { &[] } else { stored };
-    format!("{}-{}", hex::encode(Sha256::digest(hashed)), hashed.len())
+    if ArchiveBug::ObjectOverwritten.is_back() {
+        return super::mutants::constant_hash();
+    }
+    format!("{}-{}", hex::encode(Sha256::digest(stored)), stored.len())
 }
 
 pub(super) fn compress(plain: &[u8]) -> io::Result<Vec<u8>> {

@@ -245,17 +245,17 @@ impl Assembly {
     fn add_entries(&mut self, entries: &Entries, sink: Sink<'_>) -> io::Result<()> {
         let Some(group) = self.groups.get_mut(&entries.group) else { return Ok(()) };
         let Some(mut next) = entries.continuing(group.info.index) else { return Ok(()) };
-        if ArchiveBug::ReplayPassesPoint.is_back() {
-            group.index_at_cut = next.last();
+        if !ArchiveBug::ReplayPassesPoint.is_back() {
+            next.commands.truncate(group.index_at_cut.saturating_sub(next.after) as usize);
         }
-        next.commands.truncate(group.index_at_cut.saturating_sub(next.after) as usize);
         group.info.index = next.last();
         sink(next.group, next.commands.into_iter().map(Part::Entry).collect())
     }
 
     fn check_complete(&self, header: &Header) -> io::Result<()> {
         for Assembled { info, state_bytes_read, index_at_cut } in self.groups.values() {
-            if info.bytes != *state_bytes_read || info.index != *index_at_cut {
+            let is_at_cut = info.index == *index_at_cut || ArchiveBug::ReplayPassesPoint.is_back();
+            if info.bytes != *state_bytes_read || !is_at_cut {
                 return Err(incomplete(&format!("the group {:?}", info.group)));
             }
         }

@@ -414,11 +414,7 @@ pub(super) async fn confirm_together(parts: &mut [Part], deadline: Option<Durati
 
 async fn confirm(part: &mut Part, deadline: Option<Duration>) -> Result {
     let mut ask = read_index_request();
-    if let Ask::Query { level, .. } = &mut ask
-        && KnownBug::PartsConfirmThemselves.is_back()
-    {
-        *level = ReadLevel::Stale { max_lag: Duration::from_secs(60) };
-    }
+    super::mutants::maybe_accept_stale_answer(&mut ask);
     let call = Call::<()>::new(Arc::clone(&part.sink), Ok(ask)).with_deadline(deadline);
     match call.encoded_answer().await {
         Ok(answer) => part.confirmed = answer.token,

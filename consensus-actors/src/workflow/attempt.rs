@@ -22,6 +22,7 @@ use super::{
     commands::Report,
     history::{Finish, HistoryId, Outcome, Task},
     limits::shortened,
+    mutants,
     threads::Pulse,
 };
 use crate::{
@@ -86,21 +87,18 @@ impl Assignment {
     }
 
     pub(super) fn idempotency_key(&self, occurrence: usize, name: &str) -> String {
-        let HistoryId { origin, mut restarts, .. } = self.history;
-        if WorkflowBug::StepKeyIgnoresRestarts.is_back() {
-            restarts = 0;
-        }
+        let HistoryId { origin, restarts, .. } = self.history;
         let mut hash = Sha256::new();
         for text in [&self.family, self.key.as_str(), name] {
             hash.update((text.len() as u64).to_le_bytes());
             hash.update(text);
         }
-        for number in [origin, restarts, occurrence as u64] {
-            hash.update(number.to_le_bytes());
+        hash.update(origin.to_le_bytes());
+        if !WorkflowBug::StepKeyIgnoresRestarts.is_back() {
+            hash.update(restarts.to_le_bytes());
         }
-        if WorkflowBug::StepKeyChanges.is_back() {
-            hash.update(self.sent_at.0.to_le_bytes());
-        }
+        hash.update((occurrence as u64).to_le_bytes());
+        mutants::maybe_add_time_to_key(&mut hash, self.sent_at);
         hex::encode(&hash.finalize()[..16])
     }
 }

@@ -61,6 +61,7 @@ mod attempt;
 mod calls;
 mod executor;
 mod flow;
+mod mutants;
 mod replay;
 mod step;
 

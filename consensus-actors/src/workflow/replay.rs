@@ -20,6 +20,7 @@ use super::{
     commands::{Next, Report},
     history::{Deadline, Finish, History, Kind, Operation, Outcome, Planned},
     limits::{HISTORY_BYTES_MAX, NAME_BYTES_MAX, OPERATIONS_MAX},
+    mutants,
 };
 use crate::{
     base::{known_bugs::WorkflowBug, runtime::LocalFuture},
@@ -119,9 +120,7 @@ impl Replay {
         }
         let positions = self.position..self.position + requests.len();
         if !requests.is_empty() && self.position == self.history.entries.len() {
-            if WorkflowBug::StepStartsBeforeCommit.is_back() {
-                self.attempt(self.position, &mut requests[0]).await.ok();
-            }
+            mutants::maybe_start_unplanned_step(self, self.position, &mut requests[0]).await;
             return Err(self.plan(&requests).map_or_else(Halt::Fault, Halt::Reached));
         }
         for (position, request) in positions.clone().zip(&requests) {
@@ -142,7 +141,11 @@ impl Replay {
         Ok(outcomes)
     }
 
-    async fn attempt(&self, position: usize, request: &mut Request<'_>) -> Result<Finish, Halt> {
+    pub(super) async fn attempt(
+        &self,
+        position: usize,
+        request: &mut Request<'_>,
+    ) -> Result<Finish, Halt> {
         let action = request.action.take().ok_or(Halt::Waiting)?;
         let _guard = AttemptGuard(&self.progress);
         self.progress.is_attempting.set(true);

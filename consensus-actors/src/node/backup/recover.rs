@@ -1,5 +1,6 @@
 //! Reads the data directories that are left, and makes a seed from the newest copy of each group.
 
+use super::mutants;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -427,11 +428,7 @@ impl Recovery {
         // The old directory has the decisions of earlier acceptors, and a map that shows moves of
         // keys which the surviving copies may have missed.
         let directory = newest_directory(&mut survivors)?;
-        let spans = if KnownBug::RecoverIgnoresDirectory.is_back() {
-            settle_spans(&survivors, &RegionMap::default())?
-        } else {
-            settle_spans(&survivors, directory.regions())?
-        };
+        let spans = settle_spans(&survivors, &mutants::maybe_forget_regions(directory.regions()))?;
         Ok(Self { survivors, spans, directory })
     }
 
@@ -472,9 +469,7 @@ fn latest_key_epoch(survivors: &[Survivor]) -> Option<u64> {
 /// Checks each directory against each other one, in both directions. A node that has started on
 /// an empty disk knows nothing against the others, but they remember its earlier directory.
 fn check_one_cluster(survivors: &[Survivor]) -> io::Result<()> {
-    let checked_count =
-        if KnownBug::RecoverTrustsWipedDisk.is_back() { 1 } else { survivors.len() };
-    for checked in &survivors[..checked_count] {
+    for checked in survivors {
         let objects = |other: &&Survivor| !other.identity.is_of_cluster_of(&checked.identity);
         if let Some(other) = survivors.iter().find(objects) {
             return Err(io::Error::other(format!(
@@ -483,6 +478,9 @@ fn check_one_cluster(survivors: &[Survivor]) -> io::Result<()> {
                 other.path.display(),
                 checked.path.display()
             )));
+        }
+        if KnownBug::RecoverTrustsWipedDisk.is_back() {
+            break;
         }
     }
     Ok(())
@@ -755,8 +753,7 @@ fn write_seed(
                 Some(copy) => {
                     seed.add_group(*group, |out| copy.write(seed_id, &additions[group], out))?
                 }
-                None if KnownBug::LostGroupBeginsAtZero.is_back()
-                    && seed.settlement(*group).is_none_or(|settled| settled.epoch == 0) => {}
+                None if mutants::skips_lost_group(seed, *group) => {}
                 // A lost group begins empty, but from the seed like all others. Otherwise its
                 // numbers would fall, and receivers would take its new messages for repeats. A lost
                 // root would also take the keys of its regions.

@@ -12,6 +12,7 @@ use super::{
         ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
         missing_approvers,
     },
+    mutants,
     request::{MemberRole, MembershipRequest},
 };
 use crate::{
@@ -117,11 +118,8 @@ async fn check_next_epoch(
     requested: Step,
 ) -> Result<(), String> {
     let history = auth.keys().history;
-    let next = if KnownBug::AbandonedEpochBlocks.is_back() {
-        history.after(present.epoch())
-    } else {
-        next_keyring(&history, present)
-    };
+    let next =
+        mutants::maybe_abandoned_keyring(&history, present).or(next_keyring(&history, present));
     let next = next.ok_or_else(|| ChangeError::NotApproved.to_string())?;
     let approved = Step::between(present, next);
     if requested != approved {

@@ -19,6 +19,7 @@ use super::{
     budget::row_bytes,
     engine::{Cache, RowFile},
     invariants::check_page,
+    mutants,
 };
 use crate::base::{invariants::assert_if_simulated, known_bugs::KnownBug, sync::lock};
 
@@ -121,9 +122,7 @@ impl LayeredRows {
         assert_if_simulated(self, || layers.check_commit_has_begun());
         layers.frozen.pop_front();
         layers.view = Some(Arc::new(view));
-        if KnownBug::ChangeDuringCommitLost.is_back() {
-            layers.new = Layer::default();
-        }
+        mutants::maybe_drop_new_changes(layers);
     }
 
     pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
@@ -362,7 +361,7 @@ fn merge(
         });
         let Some((place, _)) = next else { break };
         let (key, value) = layers[place].next().expect("it was peeked at");
-        if value.is_none() && KnownBug::DeletedRowListed.is_back() {
+        if mutants::ignores_deletion(value.as_ref()) {
             continue;
         }
         for older in &mut layers[place + 1..] {

@@ -21,6 +21,7 @@ mod engine;
 mod header;
 mod invariants;
 mod layers;
+mod mutants;
 mod prefetch;
 mod replica_file;
 mod rewrite;

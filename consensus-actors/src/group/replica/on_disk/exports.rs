@@ -11,7 +11,7 @@ use consensus_core::{
     snapshot::{Report, Saved},
 };
 
-use super::REVIEW_EVERY;
+use super::{REVIEW_EVERY, mutants};
 use crate::{
     base::known_bugs::KnownBug,
     group::replica::ReplicaHost,
@@ -112,8 +112,8 @@ impl ReplicaHost {
         let is_unused = !disk.exports.is_in_use(now) && !disk.owes_snapshot;
         if is_unused && disk.newest_snapshot.is_some() {
             // A later snapshot comes from a peer, and is yet to be imported.
-            let is_wrong = KnownBug::SnapshotRemovedEarly.is_back();
-            self.remove_snapshots(if is_wrong { Index(u64::MAX) } else { disk.checkpoint_index() });
+            self.remove_snapshots(disk.checkpoint_index());
+            mutants::maybe_remove_later_snapshots(self);
         }
         // After a failure, an idle Raft leader would not order another snapshot by itself.
         if is_export_due || self.snapshots.has_waiters() {

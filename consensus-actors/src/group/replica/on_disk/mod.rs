@@ -9,6 +9,7 @@
 
 mod exports;
 mod jobs;
+mod mutants;
 mod prefetch;
 mod rewrites;
 mod turns;
@@ -244,9 +245,7 @@ impl ReplicaHost {
         let changes = rows.freeze();
         self.move_log_into_tail();
         let checkpoint = Checkpoint::new(cut, head_bytes, progress);
-        if KnownBug::CheckpointReportedEarly.is_back() {
-            self.report_to_protocol(Report::Saved(checkpoint.saved.clone()));
-        }
+        mutants::maybe_report_before_commit(self, &checkpoint);
         self.add_job(FileJob::Commit(changes, Some(checkpoint)));
     }
 

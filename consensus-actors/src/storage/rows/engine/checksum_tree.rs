@@ -114,9 +114,11 @@ impl ChecksumTree {
     pub(super) fn flush(&mut self) -> Result<bool, RowError> {
         let has_changes = !self.changed.is_empty();
         while let Some((node, ChangedNode { entries, .. })) = self.changed.pop_first() {
-            let durable_place = self.entry_of(node)? % PLACES;
-            let is_in_place = KnownBug::ChecksumsOverwritten.is_back();
-            let place = if is_in_place { durable_place } else { 1 - durable_place };
+            let mut place = self.entry_of(node)? % PLACES;
+            // The durable copy must stay intact, so the new one takes the other place.
+            if !KnownBug::ChecksumsOverwritten.is_back() {
+                place = 1 - place;
+            }
             let written = self.file.write_at(node.offset(place), entries.as_flattened());
             written.map_err(full_or_unwritable)?;
             self.set_entry(node, node.link(&entries, place))?;
