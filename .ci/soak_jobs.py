@@ -1,10 +1,13 @@
-"""The jobs of `make soak`. The script `soak` beside this file runs them."""
+"""The jobs of `make soak` and `make release-check`. The script `soak` beside this file runs them."""
 
 import os
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+
+# The release with whose programs and nodes this one must work.
+PREVIOUS_RELEASE = "a17a4bb"
 
 NEXTEST = "cargo nextest run --profile soak"
 
@@ -93,6 +96,15 @@ SEARCHES = [
     Search("auction", "CONSENSUS_SEEDS", f"{AUCTION} money_is_constant", seeds=1000, seeds_per_job=1000),
     Search("operators", "SEEDS", "ops/tests/run test_operators", seeds=200, seeds_per_job=10),
 ]
+
+
+def release_jobs() -> Iterator[Job]:
+    """Yields what a release needs beyond the soak. CI includes the check of the packages."""
+    yield Job("ci", ".ci/run")
+    for crate in "consensus-core", "consensus-actors":
+        command = f"cargo semver-checks --baseline-rev {PREVIOUS_RELEASE} --default-features -p {crate}"
+        yield Job(f"semver-{crate}", command)
+    yield Job("update", f"ops/tests/update {PREVIOUS_RELEASE}")
 
 
 def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:

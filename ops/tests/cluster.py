@@ -78,6 +78,7 @@ def request(address, path, body=None, *, method=None, tls=None, headers=None):
 class Node:
     def __init__(self, program, number, settings):
         self.program, self.id = EXAMPLES / program, number
+        self.tool = EXAMPLES / "counter"
         self.peer, self.http = (f"127.0.0.1:{next(PORTS)}" for _ in range(2))
         self.home = Path(tempfile.mkdtemp(prefix=f"n{number}-", dir=Path.cwd()))
         self.data = self.home / "data"
@@ -125,7 +126,7 @@ class Node:
 
     def cli(self, *arguments, **options):
         address = [f"https://{self.http}", "--tls-dir=tls/admin"] if self.tls else [self.http]
-        return cli(*arguments, "--addr", *address, **options)
+        return run(self.tool, *arguments, "--addr", *address, **options)
 
     def tell(self, *words):
         """Gives the fixture an order, and returns its answer."""

@@ -10,6 +10,8 @@ from cluster import OPS, Case, eventually, run
 JOBS = """
 from collections import namedtuple
 Job = namedtuple("Job", "name command")
+def release_jobs():
+    yield Job("update", "true")
 def all_jobs(first_seed, target):
     yield Job(f"first-{first_seed}", f"echo {first_seed} >>target/runs")
     yield Job("second", "bash target/second")
@@ -65,6 +67,20 @@ class Soak(Case):
         self.second_job.write_text("echo changed >source.rs")
         self.assertIn("not counted, because a file has changed", run(".ci/soak", code=1))
         self.assertEqual(self.runs(), ["0", "third", "5", "0"])
+
+    def test_a_release_is_one_commit_with_fresh_seeds(self):
+        Path(".gitignore").write_text("target\n__pycache__\n")
+        run("git", "add", ".")
+        self.assertIn("a release is one commit", run(".ci/soak", "--release", code=1))
+        commit = ["git", "-c", "user.name=test", "-c", "user.email=test", "commit", "--allow-empty", "-m", "release"]
+        run(*commit)
+        self.assertIn("lacks 3 of 4 jobs", run(".ci/soak", "--release", "--only=first"))
+        head = run("git", "rev-parse", "HEAD").strip()
+        self.assertIn(f"commit {head} can be released", run(".ci/soak", "--release"))
+        run(*commit)
+        run(".ci/soak", "--release")
+        first_seed, _, next_seed = self.runs()
+        self.assertEqual(len({"0", first_seed, next_seed}), 3)
 
 
 class PublicItems(Case):

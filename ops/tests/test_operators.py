@@ -89,21 +89,25 @@ class Caller(threading.Thread):
 class Scene:
     """A cluster, its callers, and the actions of an operator."""
 
-    def __init__(self, case, seed):
+    def __init__(self, case, seed, protocol, sharded):
         self.case, self.random, self.ids = case, random.Random(seed), itertools.count(10)
         # Other draws depend on timing, so the actions have a generator of their own.
         self.actions = random.Random(f"actions {seed}")
         self.is_writing, self.is_over = threading.Event(), False
         self.callers = [Caller(self, kind) for kind in ("write", "pay", "put", "trip", "decide", "pass")]
         self.later_groups, self.reminded = [], None
-        self.sharded = [[], [], ["bank"], ["bank", "relays"]][seed % 4]
+        self.sharded = sharded
         self.logs = [it for it in LOGS if it.split(".")[0] not in self.sharded]
         self.may_be_taken, self.taken, self.notes, self.version = [], set(), {}, 1
-        cli("keys", "generate", "keys")
-        self.found("pbft" if seed % 4 == 1 else "raft")
+        self.generate_keys()
+        self.found(protocol)
+        case.addCleanup(setattr, self, "is_over", True)
         self.write_note("first", 100)
         for caller in self.callers:
             caller.start()
+
+    def generate_keys(self):
+        cli("keys", "generate", "keys")
 
     def node(self, number):
         node = self.case.node(number, "mixed", protocol=self.protocol, version_max=self.version)
@@ -175,8 +179,8 @@ class Scene:
         """Each acknowledged call has taken effect once, and every other one at most once."""
         self.pause()
         case, node = self.case, node or self.any()
-        write, pay, put, trip, _, passed = (set(caller.replies) for caller in self.callers)
-        case.assertEqual([it.failure for it in self.callers], [None] * 6)
+        write, pay, put, trip, _, passed, *_ = (set(caller.replies) for caller in self.callers)
+        case.assertEqual([it.failure for it in self.callers], [None] * len(self.callers))
         eventually(lambda: self.finish_sagas(node))
         diary = collections.Counter(node.query("names", "diary"))
         case.assertEqual(set(diary.values()), {1})
@@ -418,8 +422,9 @@ class Scene:
 
 class Operators(Case):
     def run_seed(self, seed):
-        scene = Scene(self, seed)
-        self.addCleanup(setattr, scene, "is_over", True)
+        protocol = "pbft" if seed % 4 == 1 else "raft"
+        sharded = [[], [], ["bank"], ["bank", "relays"]][seed % 4]
+        scene = Scene(self, seed, protocol, sharded)
         for action in scene.plan(seed):
             print(f"{action.__name__}({scene.protocol}, {len(scene.nodes)})", end=" ", flush=True)
             scene.await_progress()

@@ -1,0 +1,142 @@
+"""Rolling updates from the previous release of the framework, while callers write.
+
+`ops/tests/update` builds the programs of both releases, and runs this file. The callers and the checks are those of
+`test_operators.py`. A client of each release joins them, and is never restarted.
+"""
+
+import subprocess
+
+from cluster import EXAMPLES, Case, eventually, run, split_or_merge
+from test_operators import Caller, Scene
+
+PREVIOUS = EXAMPLES / "previous"
+
+
+class ConnectedCaller(Caller):
+    """Makes its calls through a client from `connect`."""
+
+    def __init__(self, scene, release):
+        # The scene expects a reminder for each name that begins with "write".
+        super().__init__(scene, f"write-{release.name}-")
+        environment = {"CLIENT_KEY": "keys/client-shop.key"} if scene.protocol == "pbft" else {}
+        command = [release / "mixed_client", *(node.peer for node in scene.nodes)]
+        client = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.client = scene.case.enterContext(client)
+        scene.case.addCleanup(client.kill)
+
+    def send(self, node, name):
+        print(name, file=self.client.stdin, flush=True)
+        answer = self.client.stdout.readline().strip()
+        return 200 if answer == "done" else 503, answer
+
+
+class UpdatedScene(Scene):
+    """A cluster that begins with the previous release."""
+
+    def __init__(self, case, protocol, sharded=(), on_disk=()):
+        self.on_disk = on_disk
+        self.updated_ids = set()
+        self.is_updated = False
+        super().__init__(case, 0, protocol, list(sharded))
+        self.connected = [ConnectedCaller(self, release) for release in (PREVIOUS, EXAMPLES)]
+        self.callers += self.connected
+        for caller in self.connected:
+            caller.start()
+        self.await_progress()
+
+    def generate_keys(self):
+        run(PREVIOUS / "mixed", "keys", "generate", "keys", "--nodes=4", "--client=shop")
+
+    def configure(self, node):
+        super().configure(node)
+        release = EXAMPLES if self.is_updated or node.id in self.updated_ids else PREVIOUS
+        node.program = node.tool = release / "mixed"
+        node.env |= {f"CONSENSUS_GROUP__{family.upper()}__STORAGE": "disk" for family in self.on_disk}
+
+    def redeploy(self, node):
+        """Restarts a node as a deployment does. The others must serve meanwhile."""
+        node.process.terminate()
+        self.case.assertEqual(node.process.wait(60), 0)
+        self.stop([node])
+        self.await_progress()
+        self.start([node])
+        self.check(node)
+
+    def roll_out(self):
+        """Updates one node, rolls it back, and then updates all nodes."""
+        self.check()
+        self.snapshot()
+        first = self.nodes[0]
+        self.updated_ids = {first.id}
+        self.redeploy(first)
+        self.snapshot(first)
+        self.updated_ids = set()
+        self.redeploy(first)
+        for node in self.nodes:
+            self.updated_ids.add(node.id)
+            self.redeploy(node)
+            self.move_keys()
+        self.is_updated = True
+        # Groups refuse an export until they have switched to the rules of this release.
+        eventually(lambda: '"remote"' in first.cli("export", "bank", code=None))
+        self.await_progress()
+        self.stop(self.nodes)
+        self.start(self.nodes)
+        self.check()
+
+    def move_keys(self):
+        if self.sharded:
+            self.await_progress()
+            eventually(lambda: split_or_merge(self.any(), self.sharded, range(100)))
+
+    def rotate_key(self, owner):
+        epoch_before = owner.status("diary")["pbft"]["epoch"]
+        run(owner.tool, "keys", "change", "keys", "--rotate", owner.id)
+        others = [node for node in self.nodes if node is not owner]
+        for node in [owner, *others]:
+            node.cli("keys", "approve", "--yes")
+        eventually(lambda: all(node.status("diary")["pbft"]["epoch"] > epoch_before for node in self.nodes))
+
+    def check(self, node=None):
+        node = node or self.any()
+        super().check(node)
+        sent = sorted(name for caller in self.connected for name in caller.replies)
+        in_diary = [name for name in node.query("names", "diary") if name.startswith("write-")]
+        self.case.assertEqual(sorted(in_diary), sent)
+        self.case.assertEqual(sorted(node.query("names", "bank/keys/remote")), sent)
+        eventually(lambda: self.show(node, "carts/keys/remote")[0] == sent)
+
+
+class Update(Case):
+    def update_families_on_disk(self, protocol):
+        scene = UpdatedScene(self, protocol, sharded=["bank"], on_disk=["bank", "relays"])
+        scene.move_keys()
+        scene.roll_out()
+        for node in scene.nodes:
+            self.assertTrue(list(node.data.glob("rows/*/rows.redb")))
+            # A node leaves a mark here for each file that it has converted.
+            eventually(lambda data=node.data: list(data.glob("chained/*")), seconds=120)
+        scene.check()
+
+    def test_raft_with_families_on_disk(self):
+        self.update_families_on_disk("raft")
+
+    def test_multi_paxos_with_families_on_disk(self):
+        self.update_families_on_disk("multi_paxos")
+
+    def test_zab_with_families_on_disk(self):
+        self.update_families_on_disk("zab")
+
+    def test_epaxos_that_has_replaced_a_member(self):
+        scene = UpdatedScene(self, "epaxos")
+        scene.replace(scene.nodes[0])
+        scene.roll_out()
+        scene.replace(scene.nodes[0])
+        scene.check()
+
+    def test_pbft_that_has_rotated_a_key(self):
+        scene = UpdatedScene(self, "pbft")
+        scene.rotate_key(scene.nodes[1])
+        scene.roll_out()
+        scene.rotate_key(scene.nodes[2])
+        scene.check()
