@@ -324,9 +324,12 @@ settings! {
         => Differ::Tolerated("The leader's value applies, or with pbft that of several replicas."),
         Change::Yes;
 
-    /// With pbft, how far the timestamp that the primary (the leader) proposes may differ from a
-    /// replica's clock. A faulty primary can shift the time that commands see by this much. A node
-    /// whose clock is further off counts as faulty.
+    /// How far a node's clock may differ from those of the others. With any protocol, `doctor`
+    /// reports a clock that is further from the median than half of the node's value. In an
+    /// eventual group, nodes do not adopt the time of a clock that is further ahead than this, and
+    /// `status` names its node. With pbft, this limits how far the timestamp that the primary (the
+    /// leader) proposes may differ from a replica's clock. A faulty primary can shift the time that
+    /// commands see by this much, and a node whose clock is further off counts as faulty.
     CLOCK_ERROR_MAX: Duration = Key::group("clock_error_max").default("10s").check(above_zero)
         => Differ::Tolerated("Each node judges the clocks by its own value."), Change::Yes;
 
