@@ -78,9 +78,13 @@ fn has_in_order(source: &str, pieces: &[String]) -> bool {
 }
 
 /// Returns whether a link such as `tls.md#roles` leads from a folder to a file and a heading.
+/// A section that has moved leaves an `<a id>` in place of its heading.
 fn leads_somewhere(folder: &Path, link: &str) -> bool {
     let Some((file, anchor)) = link.split_once('#') else { return folder.join(link).exists() };
     let text = fs::read_to_string(folder.join(file)).unwrap_or_default();
+    if text.contains(&format!("<a id=\"{anchor}\">")) {
+        return true;
+    }
     let is_dropped = |character: char| !character.is_alphanumeric() && !"-_".contains(character);
     text.lines().filter(|line| line.starts_with('#')).any(|heading| {
         let words = heading.trim_start_matches(['#', ' ']).to_lowercase();
@@ -94,7 +98,9 @@ fn links_of_the_manual_lead_somewhere() {
     let contents = fs::read_to_string(root().join("docs/README.md")).unwrap();
     let mut broken = Vec::new();
     for (page, text) in pages() {
-        if !contents.contains(&format!("{})", page.trim_start_matches("docs/"))) {
+        let is_listed = contents.contains(&format!("{})", page.trim_start_matches("docs/")));
+        // The summary is the sidebar of the site, and no page.
+        if !is_listed && page != "docs/SUMMARY.md" {
             broken.push(format!("docs/README.md lacks {page}"));
         }
         let (folder, name) = page.rsplit_once('/').unwrap_or(("", &page));
@@ -114,7 +120,8 @@ fn is_in_path(character: char) -> bool {
 }
 
 // Goal: the pages that alerts, error messages and comments name exist, with their headings.
-// Method: `released_links.txt` has the links of released versions, which users still see.
+// Method: `released_links.txt` has the links of released versions, which users still see, and
+// all headings of their manuals since 0.1.3.
 #[test]
 fn links_in_messages_lead_somewhere() {
     let mut broken = Vec::new();
