@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
-	verify-rest verify-tests verify-lints format lint doc packages deny \
+	verify-rest verify-tests verify-lints format lint doc book packages deny \
 	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -73,8 +73,8 @@ test-docs: build-tests
 test-postgres: nextest build-tests
 	$(RUN_TESTS) --profile postgres $(ARGS)
 
-# TLS, backups, alerts, browsers, runbooks, and the manual's commands.
-test-ops: build-tests
+# TLS, backups, alerts, browsers, runbooks, and the manual's commands and site.
+test-ops: build-tests book
 	ops/tests/run $(ARGS)
 
 format:
@@ -89,6 +89,11 @@ lint:
 
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres,consensus-actors/simulation,consensus-actors/workflows
+
+# Builds the manual as a site in `target/book`, and checks its links. Needs Python 3.11 and Git.
+book:
+	@.ci/install-book-tools "$(TOOLS)/book"
+	PATH="$(TOOLS)/book/bin:$$PATH" .ci/build-book "$(TARGET)"
 
 # Lints the counter and the packaged crates in a project outside of this repository.
 packages:
