@@ -325,7 +325,7 @@ settings! {
         Change::Yes;
 
     /// How far a node's clock may differ from those of the others. With any protocol, `doctor`
-    /// reports a clock that is further from the median than half of the node's value. In an
+    /// reports a clock that is further from the median than half of this value. In an
     /// eventual group, nodes do not adopt the time of a clock that is further ahead than this, and
     /// `status` names its node. With pbft, this limits how far the timestamp that the primary (the
     /// leader) proposes may differ from a replica's clock. A faulty primary can shift the time that
