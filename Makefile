@@ -1,6 +1,6 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
-.PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
+.PHONY: test verify soak release-check check fix nextest build-tests test-docs test-postgres test-ops \
 	verify-rest verify-tests verify-lints format lint doc book packages deny \
 	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
 
@@ -33,6 +33,11 @@ verify: format test
 # The third tier. `make soak ARGS=--help` lists its options.
 soak: nextest build-tests
 	$(WHOLE_BUILD) EVERYTHING="$(EVERYTHING)" .ci/soak --first-seed "$(or $(FIRST_SEED),0)" $(ARGS)
+
+# All tiers with fresh seeds, and the checks against the previous release. It has the options of the soak.
+release-check: nextest build-tests
+	@.ci/install-cargo-tool semver-checks "$(TOOLS)"
+	$(WHOLE_BUILD) EVERYTHING="$(EVERYTHING)" .ci/soak --release $(if $(FIRST_SEED),--first-seed "$(FIRST_SEED)") $(ARGS)
 
 # The quick tests for use during a change: the core's unit tests and golden scripts.
 # They compute little, so they are built without optimization.
