@@ -1,11 +1,10 @@
 //! What a node asks its peers about the cluster: the origins of groups, decisions, and diagnoses.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_core::{GroupId, NodeId, decisions::Name, saga::SagaId, transaction::TransactionId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::time::timeout;
 
 use crate::{base::runtime, net::transport::Feature, node::Shared};
 
@@ -125,21 +124,29 @@ pub(crate) fn answering_peers(node: &Shared) -> Vec<NodeId> {
     features.peers().filter(answers).collect()
 }
 
-/// Asks all of these peers at once. Returns the answers that arrive within `limit`.
-pub(crate) async fn ask_peers<A: DeserializeOwned + 'static>(
-    node: &Arc<Shared>,
+/// Asks those of the [`answering_peers`] that know the question, as [`ask_each`] does.
+pub(crate) async fn ask_peers<A: DeserializeOwned>(
+    node: &Shared,
     question: &Question,
     limit: Duration,
 ) -> Vec<(NodeId, A)> {
-    let ask = |peer| {
-        let node = Arc::clone(node);
-        let question = question.clone();
-        async move { Some((peer, timeout(limit, node.questions.ask(peer, &question)).await.ok()??)) }
+    let mut peers = answering_peers(node);
+    if matches!(question, Question::Overview(_)) {
+        peers.retain(|peer| node.identity.features.has(*peer, Feature::Regions) == Some(true));
+    }
+    ask_each(node, peers, question, limit).await
+}
+
+/// Asks all of `peers` at once. Returns the answers that arrive within `limit`.
+pub(super) async fn ask_each<A: DeserializeOwned>(
+    node: &Shared,
+    peers: Vec<NodeId>,
+    question: &Question,
+    limit: Duration,
+) -> Vec<(NodeId, A)> {
+    let ask = |peer: NodeId| async move {
+        let answer: A = node.questions.ask_within(peer, question, limit).await?;
+        Some((peer, answer))
     };
-    let knows = |peer: &NodeId| {
-        !matches!(question, Question::Overview(_))
-            || node.identity.features.has(*peer, Feature::Regions) == Some(true)
-    };
-    let answers = runtime::join_all(answering_peers(node).into_iter().filter(knows).map(ask)).await;
-    answers.into_iter().flatten().collect()
+    runtime::join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
 }

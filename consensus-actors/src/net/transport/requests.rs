@@ -1,8 +1,11 @@
 //! Requests from one node to another, and their answers. Either may be lost.
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -11,7 +14,7 @@ use serde::{
     Deserialize, Serialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
 
 use super::{Item, Kind, Links};
 use crate::base::sync::lock;
@@ -55,12 +58,28 @@ impl Requests {
         peer: NodeId,
         request: &impl Serialize,
     ) -> Option<A> {
+        Some(read(&self.exchange(peer, request).await?).ok()?.content)
+    }
+
+    /// Does what [`Self::ask`] does, but also returns `None` if no answer arrives within `limit`.
+    pub(crate) async fn ask_within<A: DeserializeOwned>(
+        &self,
+        peer: NodeId,
+        request: &impl Serialize,
+        limit: Duration,
+    ) -> Option<A> {
+        let answer = timeout(limit, self.exchange(peer, request)).await.ok()??;
+        Some(read(&answer).ok()?.content)
+    }
+
+    /// Returns the encoded answer, so that the waiting is not compiled for each type of answer.
+    async fn exchange(&self, peer: NodeId, request: &impl Serialize) -> Option<Bytes> {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         lock(&self.waiting).insert((number, peer), answer);
         let _waiting = Waiting(self, (number, peer));
         self.links.send(peer, vec![item(self.address, Kind::Request, number, request)]);
-        Some(read(&answered.await.ok()?).ok()?.content)
+        answered.await.ok()
     }
 
     /// Takes an item of a peer. Passes an answer to its caller, and returns a request.

@@ -18,7 +18,7 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use crate::{
@@ -273,9 +273,7 @@ pub(super) async fn mark_everywhere(
             return mark_here(node, &wanted).await;
         }
         knows_archives(node, holder).then_some(())?;
-        timeout(MARK_TIME_LIMIT, node.questions.ask(holder, &Question::Marks(wanted)))
-            .await
-            .ok()??
+        node.questions.ask_within(holder, &Question::Marks(wanted), MARK_TIME_LIMIT).await?
     });
     let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
     Some(answers.concat())

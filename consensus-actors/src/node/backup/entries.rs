@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use consensus_core::{GroupId, NodeId, divergence::Verdict, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use super::{copies::knows_archives, spool_files};
 use crate::{
@@ -68,9 +67,8 @@ pub(super) async fn collect(
             continue;
         }
         let question = Question::Entries(wanted.clone());
-        if let Ok(Some(Some(supply))) =
-            timeout(PEER_TIME_LIMIT, node.questions.ask(peer, &question)).await
-        {
+        let answer = node.questions.ask_within(peer, &question, PEER_TIME_LIMIT).await;
+        if let Some(Some(supply)) = answer {
             collected.add(peer, supply, &mut wanted);
         }
     }

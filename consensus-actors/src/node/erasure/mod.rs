@@ -22,7 +22,7 @@ mod task;
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{NodeId, replica::KEY_LIFETIME};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use self::task::Progress;
 pub(super) use self::task::{Erasures, serve};
@@ -140,7 +140,7 @@ async fn ask(node: &Arc<Shared>, member: NodeId, step: ErasureStep) -> Option<Pr
     if !node.identity.features.has(member, Feature::Erasure)? {
         return Some(Progress::Refused(OLD_RELEASE.to_owned()));
     }
-    timeout(ANSWER_AFTER, node.questions.ask(member, &Question::Erase(step))).await.ok()?
+    node.questions.ask_within(member, &Question::Erase(step), ANSWER_AFTER).await
 }
 
 const OLD_RELEASE: &str = "its release of the framework is too old; update it to 0.1.4 or later";

@@ -152,7 +152,7 @@ async fn find_abandoned(node: &Shared, branches: &[BranchInfo]) -> Option<Vec<Tr
             return None;
         }
         let question = Question::NotRunning(abandoned);
-        abandoned = timeout(PAUSE, node.questions.ask(peer, &question)).await.ok()??;
+        abandoned = node.questions.ask_within(peer, &question, PAUSE).await?;
     }
     Some(abandoned)
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use consensus_core::{saga::SagaId, sorted::SortedMap};
-use tokio::{sync::oneshot, time::timeout};
+use tokio::sync::oneshot;
 
 use crate::{
     base::sync::lock,
@@ -68,6 +68,5 @@ pub(crate) async fn last_saga_errors(
         return node.sagas.last_errors(group, sagas).await;
     };
     let question = Question::SagaErrors { group: group.to_owned(), sagas };
-    let answer = timeout(PEER_TIMEOUT, node.questions.ask(peer, &question)).await;
-    answer.ok().flatten().unwrap_or_default()
+    node.questions.ask_within(peer, &question, PEER_TIMEOUT).await.unwrap_or_default()
 }

@@ -20,7 +20,7 @@ use tokio::{
         Notify,
         oneshot::{self, error::TryRecvError},
     },
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 use super::{node_actor::NodeActor, start_group::NewGroup};
@@ -166,8 +166,8 @@ async fn ask_peer(node: &Shared, reports: &QuorumReports, peer: NodeId, limit: D
         return groups.iter().for_each(|group| reports.record(group, peer, None));
     }
     let question = Question::Phase1(groups);
-    let answer = node.questions.ask::<Vec<(String, Phase1)>>(peer, &question);
-    for (group, size) in timeout(limit, answer).await.ok().flatten().unwrap_or_default() {
+    let answer = node.questions.ask_within::<Vec<(String, Phase1)>>(peer, &question, limit).await;
+    for (group, size) in answer.unwrap_or_default() {
         reports.record(&group, peer, Some(size));
     }
 }

@@ -15,7 +15,7 @@ use consensus_core::{
     pbft::{KeyHistory, Keyring},
     sorted::SortedMap,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::{
     answers::Change,
@@ -458,5 +458,5 @@ async fn ask_for_approval(node: &Shared, peer: NodeId, digest: [u8; 32]) -> Opti
     if !can_answer {
         return None;
     }
-    timeout(ANSWER_TIMEOUT, node.questions.ask(peer, &Question::HasApproved(digest))).await.ok()?
+    node.questions.ask_within(peer, &Question::HasApproved(digest), ANSWER_TIMEOUT).await
 }

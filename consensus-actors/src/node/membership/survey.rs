@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use consensus_core::{Membership, NodeId, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::request::MembershipRequest;
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     node::{
         Shared,
         directory::has_begun,
-        peer_questions::{Question, answering_peers},
+        peer_questions::{Question, answering_peers, ask_each},
     },
     storage::journal::STALLED_AFTER,
 };
@@ -58,13 +58,9 @@ impl Survey {
     pub(super) async fn take(node: &Shared, leaving: Option<NodeId>) -> Self {
         let began = Instant::now();
         let limit = node.settings.lock().get(&ELECTION_TIMEOUT);
-        let question = &Question::Survey { leaving };
-        let ask = |peer| async move {
-            let answer = timeout(limit, node.questions.ask::<Answer>(peer, question)).await;
-            Some((peer, answer.ok()??))
-        };
-        let answered = runtime::join_all(surveyed_peers(node).into_iter().map(ask)).await;
-        let mut answers: SortedMap<_, _> = answered.into_iter().flatten().collect();
+        let question = Question::Survey { leaving };
+        let answered = ask_each::<Answer>(node, surveyed_peers(node), &question, limit).await;
+        let mut answers = SortedMap::from_iter(answered);
         answers.insert(node.id, own_answer(node, leaving).await);
         Self { answers, duration: began.elapsed() }
     }
@@ -130,7 +126,7 @@ pub(super) async fn probe_disks(node: &Shared) {
         if member == node.id {
             probe_own_disk(node).await;
         } else {
-            timeout(limit, node.questions.ask::<()>(member, &Question::ProbeDisk)).await.ok();
+            node.questions.ask_within::<()>(member, &Question::ProbeDisk, limit).await;
         }
     };
     let members = surveyed_peers(node).into_iter().chain([node.id]);

@@ -9,13 +9,16 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{request::MembershipRequest, survey::surveyed_peers};
 use crate::{
-    base::{known_bugs::KnownBug, runtime, sync::lock},
+    base::{known_bugs::KnownBug, sync::lock},
     config::table::ELECTION_TIMEOUT,
-    node::{Shared, peer_questions::Question},
+    node::{
+        Shared,
+        peer_questions::{Question, ask_each},
+    },
 };
 
 /// A node that has stepped back tries again after a random time of up to so many milliseconds.
@@ -77,13 +80,9 @@ async fn find_rival(node: &Shared, own: &str) -> Option<String> {
         return None;
     }
     let limit = node.settings.lock().get(&ELECTION_TIMEOUT);
-    let question = &Question::AnnouncedChanges;
-    let ask = |peer| async move {
-        let answer = timeout(limit, node.questions.ask::<Vec<String>>(peer, question)).await;
-        answer.ok().flatten().unwrap_or_default()
-    };
     let mut announced = node.announced_changes.list();
-    let of_peers = runtime::join_all(surveyed_peers(node).into_iter().map(ask)).await;
-    announced.extend(of_peers.into_iter().flatten());
+    let peers = surveyed_peers(node);
+    let of_peers = ask_each::<Vec<String>>(node, peers, &Question::AnnouncedChanges, limit).await;
+    announced.extend(of_peers.into_iter().flat_map(|(_, changes)| changes));
     announced.into_iter().find(|change| change != own)
 }

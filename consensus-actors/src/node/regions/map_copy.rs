@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::directory::Directory;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::IDLE_PAUSE;
 use crate::{
@@ -34,8 +34,9 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
             && directory.regions.has_families()
             && !KnownBug::RegionsOnlyFromOwnDirectory.is_back()
         {
-            let asked = node.questions.ask::<(u64, Directory)>(peer, &Question::Directory);
-            if let Ok(Some((index, state))) = timeout(ANSWER_TIMEOUT, asked).await {
+            let asked = node.questions.ask_within(peer, &Question::Directory, ANSWER_TIMEOUT);
+            let answer: Option<(u64, Directory)> = asked.await;
+            if let Some((index, state)) = answer {
                 directory.offer_state(index, Arc::new(state));
             }
         }
