@@ -61,6 +61,16 @@ pub(crate) fn family_of(group: &str) -> Option<&str> {
     (is_number(number) && is_number(groups)).then_some(family)
 }
 
+/// Returns the name of a group's family, or its own name if it belongs to none.
+pub(crate) fn family_or_own_name(group: &str) -> &str {
+    family_of(group).unwrap_or(group)
+}
+
+/// Returns whether `name` is that of a group itself, or of its family.
+pub(crate) fn is_part_of(group: &str, name: &str) -> bool {
+    group == name || family_of(group) == Some(name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,7 @@ use crate::{
         error::{Code, Error, Result},
         suggest::{did_you_mean, listed},
     },
-    config::sharding::family_of,
+    config::sharding::family_or_own_name,
     group::{calls::encoding::encode, eventual::request::EventualOptions},
 };
 
@@ -39,7 +39,7 @@ pub(super) fn find_operation(
     }
     let message = if others.iter().any(|operation| operation.name == name) {
         let state = match call.state {
-            Some(_) => format!("/v1/groups/{}/keys/KEY", family_of(group).unwrap_or(group)),
+            Some(_) => format!("/v1/groups/{}/keys/KEY", family_or_own_name(group)),
             None => format!("/v1/groups/{group}"),
         };
         let (other, way) = match kind {

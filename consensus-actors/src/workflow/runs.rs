@@ -17,7 +17,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime::join_all,
     },
-    config::sharding::{family_of, group_name, group_of},
+    config::sharding::{family_or_own_name, group_name, group_of},
     group::calls::{
         call::{Call, Reads},
         encoding::{command_request, encode},
@@ -63,13 +63,13 @@ impl Runs {
         let groups = node.groups.all();
         let of_workflows = groups.values().filter(|group| group.kind.is_workflow());
         let names: SortedSet<&str> =
-            of_workflows.map(|group| family_of(&group.name).unwrap_or(&group.name)).collect();
+            of_workflows.map(|group| family_or_own_name(&group.name)).collect();
         names.iter().filter_map(|name| Self::named(node, name).ok()).collect()
     }
 
     pub(crate) fn name(&self) -> &str {
         let first = self.roots[0].name();
-        family_of(first).unwrap_or(first)
+        family_or_own_name(first)
     }
 
     pub(super) fn hosted_roots(&self) -> impl Iterator<Item = GroupId> {

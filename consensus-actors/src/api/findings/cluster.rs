@@ -14,7 +14,7 @@ use crate::{
         to_json,
     },
     base::error::ACCEPTORS_LOST,
-    config::sharding::family_of,
+    config::sharding::{family_of, family_or_own_name},
     group::status::HANGS,
     net::{
         tls::{PUBLIC_WARN_DAYS, WARN_DAYS},
@@ -160,7 +160,7 @@ fn check_storage(node: &NodeStatus, out: &mut Findings) {
     }
     for (group, probe) in diagnosis(node).groups.iter() {
         let Some(reason) = &probe.snapshot_failure else { continue };
-        let name = family_of(group).unwrap_or(group);
+        let name = family_or_own_name(group);
         out.add(
             format!("node {} cannot store a snapshot of {name}: {reason}", node.node),
             "read its log, and correct the cause; a full disk needs room for one more copy of the \
@@ -174,7 +174,7 @@ fn fix_for_divergence(name: &str, group: &GroupState) -> String {
         return "correct the `upcast` or the commands, and follow docs/divergence.md#under-pbft"
             .to_owned();
     }
-    let name = family_of(name).unwrap_or(name);
+    let name = family_or_own_name(name);
     format!(
         "`replicas compare {name}` lists the keys; choose the node that is right, and run \
          `replicas repair {name} --from NODE`; the usual cause is an `upcast`, or a command that \

@@ -7,7 +7,7 @@ use crate::{
     answers::{Diagnosis, NodeStatus},
     config::{
         Key, join_names,
-        sharding::family_of,
+        sharding::family_or_own_name,
         table::TABLE,
         variation::{Change, Differ},
     },
@@ -22,7 +22,7 @@ pub(super) fn check(nodes: &[&NodeStatus], out: &mut Findings) {
     }
     for (node, diagnosis) in &members {
         for (group, probe) in &diagnosis.groups {
-            let name = family_of(group).unwrap_or(group);
+            let name = family_or_own_name(group);
             if let Some(size) = probe.first_phase1 {
                 out.add(
                     format!("node {node} began {name} with `phase1` = {size}, unlike other voters"),

@@ -1,12 +1,12 @@
 //! The findings about an update of the program.
 
 use super::Findings;
-use crate::{answers::NodeStatus, config::sharding::family_of};
+use crate::{answers::NodeStatus, config::sharding::family_or_own_name};
 
 pub(super) fn check(node: &NodeStatus, out: &mut Findings) {
     let Some(diagnosis) = &node.diagnosis else { return };
     for (group, probe) in diagnosis.groups.iter() {
-        let name = family_of(group).unwrap_or(group);
+        let name = family_or_own_name(group);
         for field in &probe.discarded_fields {
             out.add(
                 format!(

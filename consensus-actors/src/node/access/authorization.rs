@@ -14,7 +14,7 @@ use crate::{
         known_bugs::KnownBug,
         sync::lock,
     },
-    config::sharding::family_of,
+    config::sharding::family_or_own_name,
     group::hosted::Group,
     net::{
         access::{Access, Intent, Principal, Reach, Role, ScanRange},
@@ -82,7 +82,7 @@ pub(crate) fn authorize(
         let message = format!(
             "{operation:?} of {:?} is `program_only`, so only the program itself may call it; use \
              one of the program's own routes",
-            name_for_callers(group)
+            family_or_own_name(&group.name)
         );
         return Err(Error::new(Code::Forbidden, message));
     }
@@ -104,10 +104,6 @@ pub(crate) fn authorize(
     Err(Error::new(Code::Forbidden, message))
 }
 
-fn name_for_callers(group: &Group) -> &str {
-    family_of(&group.name).unwrap_or(&group.name)
-}
-
 /// Returns a call as the application's rule sees it.
 fn describe_access<'a>(
     principal: &'a Principal,
@@ -117,7 +113,7 @@ fn describe_access<'a>(
     let mut access = Access {
         caller: principal.name.as_deref(),
         role: principal.role,
-        group: name_for_callers(group),
+        group: family_or_own_name(&group.name),
         operation: intent.operation,
         is_command: intent.is_command,
         key: None,

@@ -21,7 +21,7 @@ use consensus_core::{
 use super::restore::Contents;
 use crate::{
     base::known_bugs::KnownBug,
-    config::sharding::{family_of, group_name},
+    config::sharding::{first_groups, is_part_of},
     group::hosted::HostedType,
     node::{
         data_directory::{family_file::read_families, identity_file::IdentityFile},
@@ -67,7 +67,7 @@ impl BackupExport<'_> {
             let mut input = BufReader::new(parts.by_ref().take(bytes));
             let head = read_head(GroupId::named(&name), &mut input)?;
             messages += head.messages;
-            if name == self.name || family_of(&name) == Some(self.name) {
+            if is_part_of(&name, self.name) {
                 is_found = true;
                 let regions = contents.header.sharded.get(self.name);
                 self.read_group(head, regions.and_then(|all| all.get(&name)), &mut input)?;
@@ -119,7 +119,7 @@ impl BackupExport<'_> {
             .get(self.name)
             .map_or(0, |size| *size as usize);
         let mut names = BTreeSet::from([self.name.to_owned()]);
-        names.extend((0..size).map(|number| group_name(self.name, number, size)));
+        names.extend(first_groups(self.name, size));
         names.extend(
             seed.sharded.get(self.name).into_iter().flat_map(|regions| regions.keys().cloned()),
         );

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     answers::{Diagnoses, Diagnosis, NodeStatus, Peer, Probe, RegionList, numbers},
     base::{runtime, sync::lock},
-    config::{sharding::family_of, table::CLOCK_ERROR_MAX},
+    config::{sharding::family_or_own_name, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
     net::transport::{Feature, PeerAuth, PeerHealth},
     node::{
@@ -103,7 +103,7 @@ fn compared_settings(node: &Shared) -> SortedMap<String, SortedMap<String, Strin
     let mut compared = SortedMap::new();
     compared.insert(String::new(), settings.compared(None));
     for group in node.groups.all().keys() {
-        let name = family_of(group).unwrap_or(group);
+        let name = family_or_own_name(group);
         if !compared.contains_key(name) {
             compared.insert(name.to_owned(), settings.compared(Some(group)));
         }

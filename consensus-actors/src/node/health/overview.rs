@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     answers::{Activity, ActorRow, NodeOverview, Overview, Usage, numbers},
-    config::{sharding::family_of, table::ZONE},
+    config::{
+        sharding::{family_of, family_or_own_name},
+        table::ZONE,
+    },
     node::{
         Shared,
         backup::last_backup,
@@ -58,7 +61,7 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
     let mut rows = SortedMap::new();
     for (name, group) in groups.iter().filter(|(_, group)| group.is_routed()) {
         let kind = group.kind;
-        let name = if kind.has_keys { family_of(name).unwrap_or(name) } else { name };
+        let name = if kind.has_keys { family_or_own_name(name) } else { name };
         let row = rows.entry(name).or_insert_with(|| ActorRow {
             name: name.to_owned(),
             state: kind.name,

@@ -9,7 +9,7 @@ use consensus_core::{NodeId, pbft::Keyring, sorted::SortedMap};
 
 use crate::{
     base::known_bugs::KnownBug,
-    config::{sharding::family_of, table::CLOCK_ERROR_MAX},
+    config::{sharding::is_part_of, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
     net::transport::{PeerHealth, REMOVED, Standing},
     node::{
@@ -26,9 +26,7 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
         return Some("the node is stopping".to_owned());
     }
     let mut groups = node.groups.all();
-    groups.retain(|name, _| {
-        only.is_none_or(|wanted| name == wanted || family_of(name) == Some(wanted))
-    });
+    groups.retain(|name, _| only.is_none_or(|wanted| is_part_of(name, wanted)));
     if groups.is_empty() && (only.is_some() || node.catalog.is_starting()) {
         let which = if only.is_some() { "no such group" } else { "no group" };
         return Some(format!("{which} is hosted yet"));

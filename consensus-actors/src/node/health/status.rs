@@ -13,7 +13,7 @@ use crate::{
         TransactionCounts, numbers,
     },
     base::sync::lock,
-    config::{Choice, sharding::family_of},
+    config::{Choice, sharding::family_or_own_name},
     group::{hosted::Group, status::ByzantineStatus},
     net::transport::external_client::CLIENTS_MAX,
     node::{
@@ -79,7 +79,7 @@ pub(crate) fn describe_storage(node: &Shared) -> SortedMap<String, StorageReport
     let mut families = SortedMap::<String, StorageReport>::new();
     for (name, group) in node.groups.all() {
         let Some(report) = lock(&group.log.status.storage).clone() else { continue };
-        let family = family_of(&name).unwrap_or(&name);
+        let family = family_or_own_name(&name);
         let sum = families.entry(family.to_owned()).or_default();
         sum.add(report);
     }

@@ -16,7 +16,7 @@ use crate::{
         suggest::listed,
     },
     config::{
-        sharding::{family_of, group_name, group_of},
+        sharding::{group_name, group_of, is_part_of},
         table::IDEMPOTENCY_KEY_LIFETIME,
     },
 };
@@ -56,10 +56,6 @@ impl Destination {
             fingerprints: status.fingerprints,
         })
     }
-}
-
-fn is_part_of(group: &str, name: &str) -> bool {
-    group == name || family_of(group) == Some(name)
 }
 
 fn get<T: DeserializeOwned>(node: &Endpoint, path: &str) -> Result<T> {
