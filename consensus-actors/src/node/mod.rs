@@ -61,7 +61,7 @@ pub(crate) mod lifecycle;
 use std::{net::SocketAddr, sync::Arc};
 
 use actix::{Addr, ArbiterHandle};
-use consensus_core::{NodeId, WallTime};
+use consensus_core::{NodeId, WallTime, directory::Directory};
 
 use crate::{
     base::error::{Code, Error, Result},
@@ -299,6 +299,11 @@ impl Shared {
     pub(crate) fn finish_hosting(&self) {
         self.catalog.set_complete();
         self.catalog.warn_of_unhosted(&self.settings);
+    }
+
+    /// Returns the state of the directory group, once this node's replica has caught up.
+    fn directory_state(&self) -> Option<Arc<Directory>> {
+        self.directory.as_ref()?.state()
     }
 
     /// Returns the data directory.

@@ -252,7 +252,7 @@ async fn directory_for_backup(node: &Shared) -> Arc<Directory> {
 /// The new regions of splits that are not decided are left out, and so are groups that have no data
 /// yet. A merged region stays in, since it may store the decisions of transactions.
 fn groups_to_save(node: &Shared, first: &Directory) -> Groups {
-    let local = node.directory.as_ref().and_then(|directory| directory.state()).unwrap_or_default();
+    let local = node.directory_state().unwrap_or_default();
     let mut groups = node.groups.all();
     groups.retain(|name, group| {
         let id = GroupId::named(name);

@@ -212,7 +212,7 @@ impl Roles {
 
 /// Returns the acceptors of the present set. Without a directory, they are taken to be the voters.
 pub(in crate::node) fn present_acceptors(node: &Shared) -> Members {
-    let state = node.directory.as_ref().and_then(|directory| directory.state());
+    let state = node.directory_state();
     let named = state.map(|state| state.acceptors().members().clone());
     named
         .filter(|acceptors| !acceptors.is_empty())

@@ -212,7 +212,7 @@ async fn decide_without_voter(
     voter: NodeId,
     branch: BranchInfo,
 ) -> Result<Option<Decision>> {
-    let directory = node.directory.as_ref().and_then(|own| own.state()).unwrap_or_default();
+    let directory = node.directory_state().unwrap_or_default();
     let acceptors = directory.acceptors();
     let home = without_voter(branch.home, voter);
     let is_of_set = |set| id_in_set(CommitProtocol::PaxosCommit.home(), set) == home;

@@ -154,7 +154,7 @@ async fn commit(
     };
     if let Some(leaving) = member_to_drain(node, change_request) {
         // A removed node is cut off, so its successor joins and its replicas leave before that.
-        let state = node.directory.as_ref().and_then(|directory| directory.state());
+        let state = node.directory_state();
         let has_left = state.as_ref().is_some_and(|state| state.members().is_retired(leaving));
         if let Some((new, address)) = change_request.new_node().filter(|_| !has_left) {
             let is_learner = state.is_some_and(|state| state.members().is_learner(leaving));
@@ -457,7 +457,7 @@ async fn check_change(
         groups.push((name, group.status().membership, Some(group)));
     }
     if groups.is_empty() {
-        let state = node.directory.as_ref().and_then(|directory| directory.state());
+        let state = node.directory_state();
         let state =
             state.filter(|state| !state.members().is_empty() && !node.catalog.is_starting());
         let message = "this node runs no group yet, so there are no members to change; call again";
@@ -650,7 +650,7 @@ fn affected_groups(
     let mut all = Vec::from_iter(node.groups.on_all_nodes());
     // A group that waits for its first members will begin with the changed ones, unless it has
     // already begun on other nodes.
-    let directory = node.directory.as_ref().and_then(|directory| directory.state());
+    let directory = node.directory_state();
     for (name, _) in all.iter().filter(|(name, _)| is_waiting(node, name)) {
         let origin = directory.as_ref().and_then(|state| state.origin(GroupId::named(name)));
         if origin.is_some() && why_group_cannot_begin(node, name).is_none() {

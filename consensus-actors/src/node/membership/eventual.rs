@@ -57,8 +57,8 @@ pub(super) fn check(node: &Shared, request: &MembershipRequest, group: &Group) -
     let mut others = storing_voters(group);
     let is_one_step = others.contains(&old) && !members.is_member(new) && !can_hand_over(node, old);
     others.retain(|voter| *voter != old);
-    let running = others.iter().filter(|voter| node.identity.is_up(**voter)).count();
-    if is_one_step && 2 * running <= others.len() {
+    let is_majority_up = is_majority(&others, |voter| node.identity.is_up(voter));
+    if is_one_step && !is_majority_up {
         let message = format!(
             "{request}: too few nodes are up from which {new} could copy the data of {name:?}; \
              start the others first, or `remove` those that are lost"
@@ -113,8 +113,7 @@ pub(super) fn next_step(
 }
 
 fn votes_in_cluster(node: &Shared, member: NodeId) -> bool {
-    let state = node.directory.as_ref().and_then(|directory| directory.state());
-    state.is_some_and(|state| state.members().is_voter(member))
+    node.directory_state().is_some_and(|state| state.members().is_voter(member))
 }
 
 /// Returns the voters of a group's log that are to store the data.

@@ -134,7 +134,7 @@ pub(super) async fn probe_disks(node: &Shared) {
 }
 
 pub(in crate::node) async fn probe_own_disk(node: &Shared) {
-    let data = node.surroundings.path(&node.settings.lock().data);
+    let data = node.data();
     node.records.probe_disk(&data).await;
 }
 

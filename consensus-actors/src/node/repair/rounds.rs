@@ -68,7 +68,7 @@ impl<'a> Replicas<'a> {
 
     /// Holds back the group's commands, and calls `work` with the index at which its log then ends.
     pub(super) async fn round<T>(&self, work: impl AsyncFn(u64) -> Result<T>) -> Result<T> {
-        if let Some(down) = self.members.iter().find(|member| !self.is_up(**member)) {
+        if let Some(down) = self.members.iter().find(|member| !self.node.identity.is_up(**member)) {
             return Err(self.unreachable(*down));
         }
         let attempt = async || {
@@ -159,16 +159,12 @@ impl<'a> Replicas<'a> {
         let question = Question::Repair { group: self.group.name.clone(), request };
         let mut answered = pin!(self.node.questions.ask(peer, &question));
         let began = Instant::now();
-        while self.is_up(peer) && began.elapsed() < limit {
+        while self.node.identity.is_up(peer) && began.elapsed() < limit {
             if let Ok(answer) = timeout(RETRY_AFTER, &mut answered).await {
                 return answer;
             }
         }
         None
-    }
-
-    fn is_up(&self, member: NodeId) -> bool {
-        member == self.node.id || self.node.identity.failure_detector.is_present(member)
     }
 
     fn unreachable(&self, member: NodeId) -> Error {
