@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::services::TransactionServices;
 use crate::base::{
+    backoff::Backoff,
     error::{Code, Error, Result},
     known_bugs::KnownBug,
     sync::lock,
@@ -23,9 +24,8 @@ use crate::base::{
 /// long.
 const STALLED_AFTER_MAX: Duration = Duration::from_secs(10);
 
-/// The first and the longest pause between two questions. It doubles in between.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pauses between two questions.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// The attempts of the transactions with idempotency keys that this node runs.
 #[derive(Default)]
@@ -132,10 +132,9 @@ impl Drop for KeyedCall<'_> {
 }
 
 async fn await_attempt(services: &TransactionServices, id: TransactionId) {
-    let mut pause = PAUSE_MIN;
+    let mut pauses = PAUSES;
     while makes_progress(services, id).await {
-        sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
+        sleep(pauses.next_pause()).await;
     }
 }
 

@@ -22,7 +22,10 @@ use super::{
     handshake::{self, Identity},
     stream::Stream,
 };
-use crate::{base::known_bugs::KnownBug, surroundings::network::Connection};
+use crate::{
+    base::{backoff::Backoff, known_bugs::KnownBug},
+    surroundings::network::Connection,
+};
 
 /// The first and the longest pause before a link looks for a better route. It doubles in between.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -47,14 +50,15 @@ pub(super) struct Route {
 pub(super) struct RouteSearch {
     /// When the next search may begin. `None` while one is under way.
     due: Option<Instant>,
-    pause: Duration,
+    pauses: Backoff,
     /// How many searches have begun.
     count: usize,
 }
 
 impl RouteSearch {
     pub(super) fn new() -> Self {
-        Self { due: Some(Instant::now() + PAUSE_MIN), pause: PAUSE_MIN, count: 0 }
+        let pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        Self { due: Some(Instant::now() + PAUSE_MIN), pauses, count: 0 }
     }
 
     /// Begins a search if the peer has not been reached directly for some time. The link calls this
@@ -90,8 +94,7 @@ impl RouteSearch {
     }
 
     pub(super) fn on_ended(&mut self) {
-        self.due = Some(Instant::now() + self.pause);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.due = Some(Instant::now() + self.pauses.next_pause());
     }
 }
 

@@ -29,6 +29,7 @@ use crate::{
     answers::Problem,
     api::cli::{endpoint::Endpoint, http, progress::Ticker, warn},
     base::{
+        backoff::Backoff,
         error::{Code, Error, Result},
         sync::lock,
     },
@@ -41,8 +42,7 @@ const LANES: usize = 4;
 const BATCH_BYTES: usize = 512 << 10;
 
 const DEADLINE_MAX: Duration = Duration::from_secs(10);
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The import stops if a lane gets no outcome for so long.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -162,7 +162,7 @@ impl<'a> Sender<'a> {
     }
 
     fn send_lane(&self, mut open: Vec<&mut Line>, mode: &Mode) -> Result {
-        let mut pause = FIRST_PAUSE;
+        let mut pauses = PAUSES;
         let mut progressed_at = Instant::now();
         while !open.is_empty() {
             if matches!(mode, Mode::Once { until, .. } if SystemTime::now() >= *until) {
@@ -174,7 +174,7 @@ impl<'a> Sender<'a> {
             let setback = self.send_next(&self.nodes[node_number], &mut open, mode)?;
             if open.len() < open_before {
                 progressed_at = Instant::now();
-                pause = FIRST_PAUSE;
+                pauses = PAUSES;
             }
             let batch_lines = self.batch_lines.load(Relaxed);
             let Some(error) = setback else {
@@ -191,8 +191,7 @@ impl<'a> Sender<'a> {
             lock(&self.ticker).show(format_args!("trying again after: {error}"));
             self.batch_lines.store(batch_lines.div_ceil(2), Relaxed);
             self.current.store((node_number + 1) % self.nodes.len(), Relaxed);
-            std::thread::sleep(pause);
-            pause = PAUSE_MAX.min(pause * 2);
+            std::thread::sleep(pauses.next_pause());
         }
         Ok(())
     }
