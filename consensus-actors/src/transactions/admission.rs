@@ -152,9 +152,7 @@ fn overloaded() -> Error {
 /// Returns the names of the services, and that of one group without a leader.
 fn unreliable_participants(plan: &Plan) -> impl Iterator<Item = &str> {
     let services = plan.branches.iter().filter(|branch| branch.group().is_none());
-    let key_home = plan.key_home.as_ref().map(|home| &home.info);
-    let mut groups = plan.branches.iter().filter_map(Branch::group).chain(key_home);
-    let leaderless = groups.find(|group| !group.status.has_route());
+    let leaderless = plan.groups().find(|group| !group.status.has_route());
     services.map(Branch::name).chain(leaderless.map(|group| &*group.name))
 }
 

@@ -244,6 +244,12 @@ impl Plan {
         keepers.map(|group| group.status.key_lifetime()).fold(timeout, Duration::min)
     }
 
+    /// Returns the groups that the transaction calls, and then the home of its key.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &HostedGroupInfo> {
+        let key_home = self.key_home.as_ref().map(|home| &home.info);
+        self.branches.iter().filter_map(Branch::group).chain(key_home)
+    }
+
     pub(super) fn has_key(&self) -> bool {
         self.key_home.is_some() || self.scoped_key.is_some()
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_core::internal::SCOPES_FROM;
 use tokio::time::Instant;
 
-use super::branch::{Branch, Plan};
+use super::branch::Plan;
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -59,8 +59,7 @@ pub(super) fn are_scopes_known(plan: &Plan, deadline: Instant) -> Result<bool> {
     if plan.scoped_key.is_none() {
         return Ok(true);
     }
-    let key_home = plan.key_home.as_ref().map(|home| &home.info);
-    let mut groups = plan.branches.iter().filter_map(Branch::group).chain(key_home);
+    let mut groups = plan.groups();
     let Some(group) = groups.find(|group| group.status.versions().framework < SCOPES_FROM) else {
         return Ok(true);
     };

@@ -53,9 +53,7 @@ impl Plan {
 
     /// Returns whether any root that the transaction uses has several regions.
     fn has_split_root(&self) -> bool {
-        let called = self.branches.iter().filter_map(Branch::group);
-        let key_home = self.key_home.as_ref().map(|home| &home.info);
-        called.chain(key_home).any(|root| router_of(root).is_some())
+        self.groups().any(|root| router_of(root).is_some())
     }
 
     /// Returns the home of the idempotency key. In a split root, that is the key's present owner.
