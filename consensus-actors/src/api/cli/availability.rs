@@ -3,10 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use comfy_table::{Table, presets};
 use serde_json::json;
 
-use super::{options::Output, say};
+use super::{layout::table, options::Output, say};
 use crate::config::constants::NODES_MIN;
 
 const SECONDS_A_YEAR: f64 = 365.25 * 86_400.0;
@@ -43,9 +42,7 @@ pub(super) fn availability(&Availability { nodes, node_up, output }: &Availabili
         say(json!({ "nodes": nodes, "node_up": node_up, "protocols": rows.collect::<Vec<_>>() }));
         return ExitCode::SUCCESS;
     }
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(["PROTOCOL", "NEEDS", "AVAILABLE", "DOWN A YEAR"]);
+    let mut table = table(&["PROTOCOL", "NEEDS", "AVAILABLE", "DOWN A YEAR"]);
     for (name, needed, down) in rows {
         let needs = format!("{needed} of {nodes}");
         let available = format!("{:.8} %", 100.0 * (1.0 - down));

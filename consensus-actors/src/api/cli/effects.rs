@@ -3,12 +3,12 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
-use comfy_table::{Table, presets};
 
 use super::{
     call::print_error,
     http,
     json::typed,
+    layout::table,
     options::{Output, Target},
     say, shown,
 };
@@ -176,8 +176,8 @@ impl Group {
 
 /// Prints a table. `columns` are the headings for the time, key, name and value of an item.
 fn print_items(Items { total, items }: &Items, columns: [&str; 4]) {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(["ID"].into_iter().chain(columns));
+    let [time, key, name, value] = columns;
+    let mut table = table(&["ID", time, key, name, value]);
     for item in items {
         let cells = [
             item.id.clone(),

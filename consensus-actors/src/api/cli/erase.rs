@@ -13,6 +13,7 @@ use super::{
     change::is_confirmed,
     http,
     json::typed,
+    layout::node_names,
     options::{Output, Target, duration},
     progress::Ticker,
     say, warn,
@@ -107,7 +108,7 @@ fn pause_after(failure: String) -> String {
 }
 
 fn print_result(erasure: &Erasure, options: &Erase) {
-    let nodes = Vec::from_iter(erasure.nodes.iter().map(|node| format!("n{node}"))).join(", ");
+    let nodes = node_names(&erasure.nodes);
     let exception =
         if options.skip_unhosted { ", except in groups that are not hosted" } else { "" };
     say(format_args!("deleted and overwritten values are erased on {nodes}{exception}"));

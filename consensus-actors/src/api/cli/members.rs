@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use comfy_table::{Table, presets};
 use serde_json::Value;
 
 use super::{
     endpoint::Endpoint,
     http,
     json::typed,
+    layout::{node_names, table},
     options::{self, Output},
     say,
 };
@@ -40,9 +40,7 @@ pub(super) fn request_members(addr: &Endpoint) -> Result<(Members, Value)> {
 
 fn print(body: &Members, group: Option<&str>) {
     say(format_args!("cluster {}, as n{} sees it", body.cluster.as_str(), body.node));
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(["NODE", "ADDRESS", "ROLE", "LEADS", "BEHIND", "HEARD"]);
+    let mut table = table(&["NODE", "ADDRESS", "ROLE", "LEADS", "BEHIND", "HEARD"]);
     for member in body.members.iter() {
         let parts = member.groups.iter();
         let parts = parts.filter(|part| group.is_none_or(|group| part.group.as_str() == group));
@@ -67,9 +65,9 @@ fn print(body: &Members, group: Option<&str>) {
         let address = node.address.as_str();
         say(format_args!("n{id} waits to be added: `add {id} {address}`"));
     }
-    let removed: Vec<String> = body.removed.iter().map(|id| format!("n{id}")).collect();
-    if !removed.is_empty() {
-        say(format_args!("removed ids, which cannot be used again: {}", removed.join(", ")));
+    if !body.removed.is_empty() {
+        let removed = node_names(&body.removed);
+        say(format_args!("removed ids, which cannot be used again: {removed}"));
     }
 }
 

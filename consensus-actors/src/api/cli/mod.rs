@@ -19,6 +19,7 @@ mod http;
 mod import;
 mod json;
 mod keys;
+mod layout;
 mod members;
 pub(crate) mod on_disk;
 mod options;

@@ -7,8 +7,9 @@ use consensus_core::sorted;
 
 use super::{
     backup::{failure, print_next_steps},
+    layout::table,
     say,
-    snapshot::{age, table},
+    snapshot::age,
     warn,
 };
 use crate::{

@@ -14,9 +14,9 @@ use super::{
     change::post_and_wait,
     http,
     json::typed,
+    layout::{node_name, table},
     options::{Output, Target, duration},
     say, shown,
-    snapshot::table,
 };
 use crate::{
     answers::{
@@ -313,8 +313,4 @@ fn describe_move(moving: &RegionMove) -> String {
         None => String::new(),
     };
     format!("{} to {} ({}){obstacle}", node_name(moving.from), node_name(moving.to), moving.reason)
-}
-
-fn node_name(id: Option<u64>) -> String {
-    id.map_or_else(|| "none".into(), |id| format!("n{id}"))
 }

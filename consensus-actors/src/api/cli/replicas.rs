@@ -9,6 +9,7 @@ use super::{
     call::print_error,
     http,
     json::by_group,
+    layout::node_names,
     options::{Output, Target},
     say, shown,
 };
@@ -90,8 +91,8 @@ fn print_differences(group: &str, compared: &Compared) {
             say(format_args!("  {}", shown(key)));
         }
         for variant in &differing.variants {
-            let nodes = Vec::from_iter(variant.nodes.iter().map(|node| format!("n{node}")));
-            say(format_args!("    {}: {}", nodes.join(", "), shown(&describe(variant))));
+            let nodes = node_names(&variant.nodes);
+            say(format_args!("    {nodes}: {}", shown(&describe(variant))));
         }
     }
     let unlisted = compared.differing.saturating_sub(compared.keys.len());

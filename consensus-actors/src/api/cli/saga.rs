@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use comfy_table::{Table, presets};
 use serde_json::Value;
 
 use super::{
@@ -11,6 +10,7 @@ use super::{
     endpoint::Endpoint,
     http,
     json::typed,
+    layout::table,
     options::{Output, Target},
     say,
 };
@@ -146,9 +146,7 @@ fn text(value: impl Into<Value>) -> String {
 }
 
 fn print_list(list: Sagas) {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(["ID", "SAGA", "RECORDS", "STATE", "STEP", "CAUSE", "WAITS FOR"]);
+    let mut table = table(&["ID", "SAGA", "RECORDS", "STATE", "STEP", "CAUSE", "WAITS FOR"]);
     for saga in list.sagas {
         let key = locked_key(&saga);
         table.add_row([
@@ -235,9 +233,7 @@ fn print_steps(steps: Vec<SagaStep>) {
     }
     let rows = Vec::from_iter(steps.into_iter().map(cells));
     let shown = (0..COLUMNS.len()).filter(|at| rows.iter().any(|row| !row[*at].is_empty()));
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(shown.clone().map(|at| COLUMNS[at]));
+    let mut table = table(&Vec::from_iter(shown.clone().map(|at| COLUMNS[at])));
     table.add_rows(rows.iter().map(|row| shown.clone().map(|at| &row[at])));
     say(table);
     say("");
@@ -283,9 +279,7 @@ fn print_one(saga: SagaDetails) {
         return say("the log of this saga has been removed");
     }
     print_steps(saga.steps);
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(["SEQ", "EPOCH", "AFTER MS", "RECORD", "STEP", "DETAIL"]);
+    let mut table = table(&["SEQ", "EPOCH", "AFTER MS", "RECORD", "STEP", "DETAIL"]);
     for entry in saga.log {
         table.add_row([
             text(entry.seq),

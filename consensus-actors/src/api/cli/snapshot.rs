@@ -5,7 +5,6 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use comfy_table::{Table, presets};
 use consensus_core::sorted::SortedMap;
 
 use super::{
@@ -13,6 +12,7 @@ use super::{
     endpoint::Endpoint,
     http,
     json::{by_group, typed},
+    layout::table,
     options::{Output, Snapshot, SnapshotAction},
     say,
 };
@@ -92,13 +92,6 @@ fn path_of(group: &str) -> String {
 }
 
 const COLUMNS: [&str; 4] = ["INDEX", "TERM", "BYTES", "STATE OF"];
-
-pub(super) fn table(columns: &[&str]) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(columns);
-    table
-}
 
 fn row(snapshot: &SnapshotFile) -> [String; 4] {
     let [index, term, bytes] =

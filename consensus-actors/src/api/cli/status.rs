@@ -2,11 +2,10 @@
 
 use std::{process::ExitCode, slice};
 
-use comfy_table::{Table, presets};
-
 use super::{
     http,
     json::typed,
+    layout::{node_name, table},
     options::{self, Output},
     say, storage,
 };
@@ -42,9 +41,7 @@ fn print_table(node: &NodeStatus) {
         Clients { connected, max } => format!(", {connected} of {max} remote clients"),
     };
     say(format_args!("node {} of cluster {}{clients}", node.node, node.cluster));
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header([
+    let mut table = table(&[
         "GROUP",
         "PROTOCOL",
         "ROLE",
@@ -60,7 +57,7 @@ fn print_table(node: &NodeStatus) {
             group.name.clone(),
             group.protocol.clone(),
             if group.witness { "witness".to_owned() } else { group.role.clone() },
-            group.leader.map_or_else(|| "none".to_owned(), |leader| format!("n{leader}")),
+            node_name(group.leader),
             group.term.to_string(),
             group.committed.to_string(),
             group.applied.to_string(),

@@ -2,7 +2,7 @@
 
 use consensus_core::sorted::SortedMap;
 
-use super::{regions::mebibytes, say, shown, snapshot::table};
+use super::{layout::table, regions::mebibytes, say, shown};
 use crate::answers::{NodeStatus, StorageReport};
 
 const COLUMNS: [&str; 7] =

@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
-use comfy_table::{Table, presets};
 use serde_json::{Value, json};
 
 use super::{
     call::print_error,
     http,
     json::{plain_text, typed},
+    layout::table,
     options::{self, Output, Target},
     say,
 };
@@ -202,9 +202,7 @@ fn print_list(list: Transactions) {
             list.unlisted_regions
         ));
     }
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(["ID", "GROUP", "STATE", "AGE MS", "WAITS FOR"]);
+    let mut table = table(&["ID", "GROUP", "STATE", "AGE MS", "WAITS FOR"]);
     for transaction in list.transactions {
         let home = transaction.home.unwrap_or_default();
         let waits_for = match &*transaction.state {

@@ -7,7 +7,6 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use comfy_table::{Table, presets};
 use consensus_core::WallTime;
 use serde_json::{Value, json};
 
@@ -16,6 +15,7 @@ use super::{
     effects::SHOWN_MAX,
     http,
     json::{plain_text, typed},
+    layout::table,
     options::{Output, Target},
     say, shown, warn,
 };
@@ -321,18 +321,12 @@ impl Workflow {
     }
 }
 
-fn new_table(columns: &[&str]) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(columns);
-    table
-}
-
 fn time_if_any(time: Option<WallTime>) -> String {
     time.map(|time| format_time(time.0)).unwrap_or_default()
 }
 
 fn print_page(keys: &[String], summaries: Vec<Summary>) {
-    let mut table = new_table(&["KEY", "STATUS", "STARTED", "WAITS FOR", "UNTIL", "ERROR"]);
+    let mut table = table(&["KEY", "STATUS", "STARTED", "WAITS FOR", "UNTIL", "ERROR"]);
     for (key, summary) in keys.iter().zip(summaries) {
         table.add_row([
             shown(key),
@@ -363,7 +357,7 @@ fn print_run(run: &Description) {
     for signal in &run.unread_signals {
         say(format_args!("unread:   {} {}", shown(&signal.name), brief(&signal.value)));
     }
-    let mut table = new_table(&["POSITION", "OPERATION", "STATE", "SINCE", "UNTIL", "RESULT"]);
+    let mut table = table(&["POSITION", "OPERATION", "STATE", "SINCE", "UNTIL", "RESULT"]);
     for finished in &run.history {
         table.add_row([
             finished.position.to_string(),

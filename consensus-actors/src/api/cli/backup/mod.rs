@@ -30,9 +30,10 @@ use super::{
     call::print_error,
     endpoint::Endpoint,
     http,
+    layout::table,
     options::{Output, Target},
     report_error, say,
-    snapshot::{age, table},
+    snapshot::age,
     warn,
 };
 use crate::{

@@ -9,7 +9,7 @@ use super::{
     failure, print_contents, print_restored,
 };
 use crate::{
-    api::cli::{options::Output, progress::Ticker, say, snapshot::table, warn},
+    api::cli::{layout::table, options::Output, progress::Ticker, say, warn},
     archive::{
         objects::{Archive, is_loss},
         points::{Listed, PointName, Summary},
