@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use consensus_core::saga::{Call, EffectKey, Op, SagaId, StepId};
+use consensus_core::{
+    saga::{Call, EffectKey, Op, SagaId, StepId},
+    sorted::SortedMap,
+};
 
 use super::definition::Registered;
 
@@ -17,7 +20,7 @@ pub(super) struct LimitedStep {
 
 #[derive(Default)]
 pub(super) struct StepLimits {
-    queues: BTreeMap<LimitedStep, Queue>,
+    queues: SortedMap<LimitedStep, Queue>,
     /// The steps of the calls that run. A call may outlast its saga, and may overlap with its
     /// repeat.
     running: BTreeMap<EffectKey, (LimitedStep, u32)>,

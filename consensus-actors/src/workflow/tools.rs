@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_core::{Argument, ForKey, Interface, Operation};
+use consensus_core::{Argument, ForKey, Interface, Operation, sorted};
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
@@ -238,6 +238,6 @@ fn sorted_by_name<'a>(arguments: &'a Arguments<'_>) -> Vec<(&'a str, RawArgument
             all.iter().map(|(name, text)| (name.as_str(), RawArgument::Text(text))).collect()
         }
     };
-    list.sort_unstable_by_key(|(name, _)| *name);
+    sorted::sort_by_key(&mut list, |(name, _)| *name);
     list
 }

@@ -14,6 +14,7 @@ use std::{
 use futures_util::future::{BoxFuture, join};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
+    runtime::Handle,
     sync::oneshot,
     time::{sleep, timeout},
 };
@@ -23,7 +24,7 @@ use tokio_postgres::{
     tls::{MakeTlsConnect, TlsConnect},
 };
 
-use crate::base::{postgres::StandbyMutant, sync::lock};
+use crate::base::{postgres::StandbyMutant, runtime::spawn_on, sync::lock};
 
 /// How long a dropped connection may take to end its session properly. If it takes longer, a statement
 /// is probably still running, and would keep its locks.
@@ -108,7 +109,7 @@ where
             };
             let token = client.cancel_token();
             let tls = self.clone();
-            tokio::spawn(async move {
+            spawn_on(&Handle::current(), async move {
                 let mut serving = pin!(serve(socket));
                 tokio::select! {
                     biased;

@@ -20,7 +20,9 @@ use std::{
 };
 
 use actix::ArbiterHandle;
+use consensus_core::sorted;
 use tokio::{
+    runtime::Handle,
     sync::{Semaphore, oneshot},
     task::spawn_blocking,
     time::timeout,
@@ -38,7 +40,7 @@ use self::{
     servers::{Server, Wanted},
     tls::TlsFiles,
 };
-use crate::base::{postgres::full_message, sync::lock};
+use crate::base::{postgres::full_message, runtime::spawn_on, sync::lock};
 
 /// How long a server may take to accept a session, unless `connect_timeout` is set. If there are
 /// several servers, each gets half of this time.
@@ -134,7 +136,7 @@ impl Dialer {
         };
         match arbiter {
             Some(arbiter) => _ = arbiter.spawn(search),
-            None => drop(tokio::spawn(search)),
+            None => drop(spawn_on(&Handle::current(), search)),
         }
         answered.await.map_err(|_| STOPPING)?
     }
@@ -183,10 +185,13 @@ impl Dialer {
 
     fn in_order(&self, mut servers: Vec<Server>) -> Vec<Server> {
         if self.config.get_load_balance_hosts() == LoadBalanceHosts::Random {
-            servers.sort_by_cached_key(|_| getrandom::u32().unwrap_or_default());
+            let draw = |server: Server| (getrandom::u32().unwrap_or_default(), server);
+            let mut drawn = Vec::from_iter(servers.into_iter().map(draw));
+            sorted::sort_by_key(&mut drawn, |(number, _)| *number);
+            servers = drawn.into_iter().map(|(_, server)| server).collect();
         } else if let Some(last) = &*lock(&self.last_server) {
             let unresolved = Server { address: None, ..last.clone() };
-            servers.sort_by_key(|server| server != last && *server != unresolved);
+            sorted::sort_by_key(&mut servers, |server| server != last && *server != unresolved);
         }
         servers
     }

@@ -17,7 +17,7 @@ use consensus_core::{
     codec::{Decode, DecodeError, Encode, put_u64, take_u64},
     pbft::{Keyring, REPLICAS_MAX},
     replica::ClockReading,
-    sorted::SortedMap,
+    sorted::{self, SortedMap},
 };
 
 use super::{Disks, Kind, put_item};
@@ -223,7 +223,7 @@ impl Reports {
         if report.sync_time_ms > 0 || sync_time_of_peers.load(Ordering::Relaxed) > 0 {
             let recent = peers.values().filter(|(_, at)| now.since(*at) < OUTDATED_AFTER);
             let mut times = Vec::from_iter(recent.map(|(report, _)| report.sync_time_ms));
-            times.sort_unstable();
+            sorted::sort(&mut times);
             // A quorum can do without the slowest peer, unless it is the only one.
             sync_time_of_peers.store(times[times.len().saturating_sub(2)], Ordering::Relaxed);
         }

@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use consensus_core::{GroupId, NodeId, sorted::SortedMap};
+use consensus_core::{
+    GroupId, NodeId,
+    sorted::{self, SortedMap},
+};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, time::timeout};
 
@@ -220,7 +223,7 @@ fn median_offset_ms(node: &Shared) -> i64 {
     let mut health = node.identity.reports.health();
     health.retain(|peer, _| node.identity.is_up(*peer));
     let mut offsets = Vec::from_iter(health.values().map(|peer| peer.clock_offset_ms).chain([0]));
-    offsets.sort_unstable();
+    sorted::sort(&mut offsets);
     let median = offsets[offsets.len() / 2];
     // A peer's clock seems to be behind by the delay of its report.
     if median.unsigned_abs() < 1_000 { 0 } else { median }

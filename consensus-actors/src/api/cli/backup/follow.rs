@@ -5,7 +5,8 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::mpsc;
+use consensus_core::sorted;
+use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
     TIME_LIMIT, archive_options::Follow, points::open_archive, report_stored, streams::Download,
@@ -13,7 +14,10 @@ use super::{
 use crate::{
     api::cli::{endpoint::Endpoint, http, options::Target, warn},
     archive::archiver::{Archiver, Contacts, Parts, Schedule},
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        runtime::spawn_on,
+    },
     node::{
         backup::{
             follow::{Request, Wanted},
@@ -42,7 +46,7 @@ pub(super) fn follow(options: Follow, surroundings: &Surroundings) -> Result<Exi
     let schedule = schedule_of(&options).map_err(|reason| Error::new(Code::Config, reason))?;
     let mut archive = open_archive(&options.archive)?;
     archive.recipients.clone_from(&options.encrypt_to);
-    archive.recipients.sort();
+    sorted::sort(&mut archive.recipients);
     archive.encrypt(Vec::new()).map_err(|error| Error::new(Code::Config, error.to_string()))?;
     let nodes = Nodes { endpoints: endpoints_of(&options.target)?.into(), target: options.target };
     let archiver = Archiver::new(archive, Box::new(nodes), surroundings.clone(), schedule);
@@ -89,7 +93,7 @@ impl Contacts for Nodes {
     fn ask(&self, turn: usize, request: Request) -> Parts {
         let (sender, parts) = mpsc::channel(PARTS_MAX);
         let node = self.at(turn);
-        tokio::spawn(watch(Arc::clone(&node), sender.clone()));
+        spawn_on(&Handle::current(), watch(Arc::clone(&node), sender.clone()));
         thread::spawn(move || {
             let end = download(&node, &request, &sender).map(|()| Part::End);
             sender.blocking_send(end).ok();

@@ -2,6 +2,7 @@
 
 use std::{fs::File, io, path::Path, process::ExitCode};
 
+use consensus_core::sorted;
 use serde_json::json;
 
 use super::{
@@ -208,7 +209,7 @@ fn list_complete(archive: &Archive) -> io::Result<Vec<Listed>> {
 
 fn by_time(listing: &[Listed]) -> Vec<&PointName> {
     let mut points = Vec::from_iter(listing.iter().flat_map(|listed| &listed.points));
-    points.sort_by_key(|point| point.time);
+    sorted::sort_by_key(&mut points, |point| point.time);
     points
 }
 
