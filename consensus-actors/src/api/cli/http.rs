@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use consensus_core::Outcome;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{endpoint::Endpoint, json::typed};
@@ -76,7 +77,11 @@ fn is_of_handshake(error: &rustls::Error) -> bool {
     )
 }
 
-pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
+pub(super) fn no_node_error(addr: &Endpoint, error: &ureq::Error) -> Error {
+    Error::new(Code::Unreachable, no_node_message(addr, error))
+}
+
+fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
     format!(
         "no node answers at {addr}: {error}; start it, or set another address with --addr or \
          CONSENSUS_ADDR; give --tls-dir if, and only if, it serves HTTPS"
@@ -131,6 +136,14 @@ pub(super) fn get(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Re
     read(addr, path, query, &[], TIME_LIMIT)
 }
 
+/// Sends a GET request, and reads its answer. Any status but 200 is an error.
+pub(super) fn get_typed<T: DeserializeOwned>(addr: &Endpoint, path: &str) -> Result<T> {
+    match get(addr, path, &[])? {
+        (200, body) => typed(&body),
+        (_, body) => Err(typed::<Problem>(&body)?.into()),
+    }
+}
+
 /// Sends a GET request to the node at `addr`, with the headers of a query.
 pub(super) fn read(
     addr: &Endpoint,
@@ -172,8 +185,7 @@ fn answer_to_read(
     sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
 ) -> Result<Answer> {
     let response = sent.map_err(|error| {
-        let unreachable = || Error::new(Code::Unreachable, no_node_message(addr, &error));
-        error_before_sending(addr, &error).unwrap_or_else(unreachable)
+        error_before_sending(addr, &error).unwrap_or_else(|| no_node_error(addr, &error))
     })?;
     let (status, body) = read_answer(response).map_err(|error| {
         let message = format!("the server at {addr} is not a node: {error}; check --addr");

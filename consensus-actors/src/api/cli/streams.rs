@@ -116,8 +116,7 @@ impl Stream {
         }
         segments.extend(rest);
         let url = addr.url(&http::path(&segments));
-        let unreachable =
-            |error| Error::new(Code::Unreachable, http::no_node_message(&addr, &error));
+        let unreachable = |error| http::no_node_error(&addr, &error);
         let mut response = open(&addr, &url, parameters).map_err(unreachable)?;
         if response.status() != 200 {
             let problem = response.body_mut().read_json().map_err(unreachable)?;

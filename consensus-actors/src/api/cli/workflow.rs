@@ -20,7 +20,7 @@ use super::{
     say, shown, warn,
 };
 use crate::{
-    answers::{Interface, Keys, Problem},
+    answers::{Interface, Keys},
     base::{
         duration::IntoDuration,
         error::{Code, Error, Result},
@@ -283,11 +283,7 @@ impl Workflow {
 
     /// Another family may have a command such as `cancel` too.
     fn check_is_workflow(&self) -> Result {
-        let (status, body) = http::get(&self.target.address()?, &self.path(&[]), &[])?;
-        if status != 200 {
-            return Err(typed::<Problem>(&body)?.into());
-        }
-        let Interface { queries, .. } = typed(&body)?;
+        let Interface { queries, .. } = http::get_typed(&self.target.address()?, &self.path(&[]))?;
         let is_workflow = queries.iter().any(|query| query.name == "encoded_ending");
         if is_workflow { Ok(()) } else { Err(not_a_workflow(&self.workflow)) }
     }

@@ -112,7 +112,7 @@ impl Contacts for Nodes {
 }
 
 fn download(node: &Endpoint, request: &Request, out: &mpsc::Sender<Result<Part>>) -> Result {
-    let unreachable = |error| Error::new(Code::Unreachable, http::no_node_message(node, &error));
+    let unreachable = |error| http::no_node_error(node, &error);
     let time_limit =
         if matches!(request.wanted, Wanted::Entries(_)) { FETCH_TIME_LIMIT } else { TIME_LIMIT };
     let body = serde_json::to_vec(request).expect("it has plain values");

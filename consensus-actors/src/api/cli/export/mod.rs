@@ -177,9 +177,7 @@ impl Export {
                 Ok((status, body)) => {
                     (http::problem_of(status, &body).into(), http::is_passing(status))
                 }
-                Err(error) => {
-                    (Error::new(Code::Unreachable, http::no_node_message(node, &error)), true)
-                }
+                Err(error) => (http::no_node_error(node, &error), true),
             };
             if error.code() == Code::UnknownPath {
                 let message = "the node's release has no export; update it, or use --from-backup";

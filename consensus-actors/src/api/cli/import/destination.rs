@@ -3,13 +3,12 @@
 use std::{num::NonZeroUsize, time::Duration};
 
 use consensus_core::replica::{KEY_LIFETIME, KEYS_MAX};
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Import, cells::Signature};
 use crate::{
-    answers::{Diagnoses, Interface, NodeStatus, Problem},
-    api::cli::{endpoint::Endpoint, http, json::typed, warn},
+    answers::{Diagnoses, Interface, NodeStatus},
+    api::cli::{endpoint::Endpoint, http, warn},
     base::{
         duration::IntoDuration,
         error::{Code, Error, Result},
@@ -38,7 +37,7 @@ impl Destination {
         let (mut nodes, status) = answering_nodes(options.target.addresses()?)?;
         let signature = ask_signature(&nodes[0], options)?;
         let name = options.group.as_str();
-        let diagnoses: Diagnoses = get(&nodes[0], "/v1/status?diagnose=true")?;
+        let diagnoses: Diagnoses = http::get_typed(&nodes[0], "/v1/status?diagnose=true")?;
         let is_eventual = status
             .groups
             .iter()
@@ -58,20 +57,13 @@ impl Destination {
     }
 }
 
-fn get<T: DeserializeOwned>(node: &Endpoint, path: &str) -> Result<T> {
-    match http::get(node, path, &[])? {
-        (200, body) => typed(&body),
-        (_, body) => Err(typed::<Problem>(&body)?.into()),
-    }
-}
-
 /// Returns the nodes that answer, and the status of the first. All must be of one cluster.
 fn answering_nodes(listed: Vec<Endpoint>) -> Result<(Vec<Endpoint>, NodeStatus)> {
     let mut nodes = Vec::new();
     let mut first_status = None;
     let mut errors = Vec::new();
     for node in listed {
-        match get::<NodeStatus>(&node, "/v1/status") {
+        match http::get_typed::<NodeStatus>(&node, "/v1/status") {
             Ok(status) => {
                 let cluster = status.cluster.clone();
                 if first_status.get_or_insert(status).cluster != cluster {
@@ -93,8 +85,8 @@ fn answering_nodes(listed: Vec<Endpoint>) -> Result<(Vec<Endpoint>, NodeStatus)>
 
 fn ask_signature(node: &Endpoint, Import { group, command, .. }: &Import) -> Result<Signature> {
     let group_path = http::path(&["v1", "groups", group]);
-    let Interface { commands, keyed, .. } = get(node, &group_path)?;
-    let document: Value = get(node, "/openapi.json")?;
+    let Interface { commands, keyed, .. } = http::get_typed(node, &group_path)?;
+    let document: Value = http::get_typed(node, "/openapi.json")?;
     let key = if keyed { "/keys/{key}" } else { "" };
     let path = format!("{group_path}{key}{}", http::path(&["commands", command]));
     let schema =
