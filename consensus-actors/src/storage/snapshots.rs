@@ -596,6 +596,7 @@ impl Handler<AwaitRecord> for Archive {
     type Result = ();
 
     fn handle(&mut self, waiter: AwaitRecord, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
         let AwaitRecord { group, index, .. } = waiter;
         let Some(dir) = self.groups.get_mut(&group) else { return };
         dir.awaiting_record.push(waiter);

@@ -241,7 +241,6 @@ async fn run_code(
 }
 
 pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+    let text = crate::base::abort::panic_message(panic);
     format!("the code has panicked, so deploy a corrected release: {text}")
 }

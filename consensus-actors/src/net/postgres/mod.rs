@@ -185,10 +185,7 @@ impl Dialer {
 
     fn in_order(&self, mut servers: Vec<Server>) -> Vec<Server> {
         if self.config.get_load_balance_hosts() == LoadBalanceHosts::Random {
-            let draw = |server: Server| (getrandom::u32().unwrap_or_default(), server);
-            let mut drawn = Vec::from_iter(servers.into_iter().map(draw));
-            sorted::sort_by_key(&mut drawn, |(number, _)| *number);
-            servers = drawn.into_iter().map(|(_, server)| server).collect();
+            servers.sort_by_cached_key(|_| getrandom::u32().unwrap_or_default());
         } else if let Some(last) = &*lock(&self.last_server) {
             let unresolved = Server { address: None, ..last.clone() };
             sorted::sort_by_key(&mut servers, |server| server != last && *server != unresolved);

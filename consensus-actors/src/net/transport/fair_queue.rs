@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_core::{GroupId, sorted::SortedMap};
+use consensus_core::GroupId;
 
 use super::{Item, Kind};
 
@@ -36,7 +36,7 @@ pub(super) struct FairQueue {
     items: BTreeMap<(u64, Flow), WaitingItem>,
     clock: u64,
     /// When the last item of each flow is due.
-    flow_ends: SortedMap<Flow, u64>,
+    flow_ends: BTreeMap<Flow, u64>,
     /// When the last fragment is due. A peer joins the fragments of one item at a time.
     fragments_end: u64,
 }

@@ -224,6 +224,7 @@ fn median_offset_ms(node: &Shared) -> i64 {
     health.retain(|peer, _| node.identity.is_up(*peer));
     let mut offsets = Vec::from_iter(health.values().map(|peer| peer.clock_offset_ms).chain([0]));
     sorted::sort(&mut offsets);
+    // Of two middle clocks the later one counts, so a point has no write from after its time.
     let median = offsets[offsets.len() / 2];
     // A peer's clock seems to be behind by the delay of its report.
     if median.unsigned_abs() < 1_000 { 0 } else { median }

@@ -808,7 +808,7 @@ fn votes<R: DecisionRole>(survivors: &[Survivor], set: u64) -> io::Result<Vec<De
             Some(DecisionVote { name: name.to_string(), rank, value })
         }));
         // A journal may have a record twice. Equal votes are counted, so a node's must appear once.
-        votes.sort_unstable();
+        consensus_core::sorted::sort(&mut votes);
         votes.dedup();
         all.extend(votes);
     }

@@ -243,8 +243,8 @@ async fn decide_anywhere(node: &Shared, name: &Name, value: &Option<Bytes>) -> F
     }
     let question = Question::Decide { name: Arc::clone(name), value: value.clone() };
     for peer in answering_peers(node) {
-        let asked = timeout(FORWARD_TIMEOUT, node.questions.ask(peer, &question)).await;
-        answer = asked.ok().flatten().unwrap_or(Forwarded::Unanswered);
+        let asked = node.questions.ask_within(peer, &question, FORWARD_TIMEOUT).await;
+        answer = asked.unwrap_or(Forwarded::Unanswered);
         if !matches!(answer, Forwarded::Unanswered) {
             break;
         }

@@ -16,7 +16,7 @@ use super::{
     describe,
     generator::Generator,
 };
-use crate::replicated::Replicated;
+use crate::{base::abort::panic_message, replicated::Replicated};
 
 type Made<S> = Operation<<S as StateMachine>::Command, <S as StateMachine>::Query>;
 
@@ -106,10 +106,4 @@ fn generate<T: DeserializeOwned>(
         let message = panic_message(panic.as_ref());
         format!("a generator panicked: {message}")
     })
-}
-
-/// Returns the message of a panic.
-fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message")
 }

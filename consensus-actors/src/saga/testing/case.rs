@@ -6,8 +6,9 @@ use std::{panic::catch_unwind, sync::Arc};
 use bytes::Bytes;
 use consensus_core::saga::{Graph, Retry, Step};
 
-use super::{fixtures::Fixtures, panics::panic_message, report::Broken};
+use super::{fixtures::Fixtures, report::Broken};
 use crate::{
+    base::abort::panic_message,
     group::calls::encoding::encode,
     saga::{PAYLOAD_BYTES_MAX, SagaDefinition, cx::Common, definition::Registered},
 };
@@ -33,7 +34,7 @@ impl Case {
     pub(super) fn new<S: SagaDefinition>(input: &S, fixtures: Fixtures) -> Result<Self, Broken> {
         let registered = catch_unwind(Registered::new::<S>).map_err(|panic| {
             let expected = "the definition returns a valid graph";
-            cannot_start(std::any::type_name::<S>(), expected, panic_message(&*panic))
+            cannot_start(std::any::type_name::<S>(), expected, panic_message(&*panic).to_owned())
         })?;
         let saga = registered.graph().to_string();
         if fixtures.has_no_checks() {

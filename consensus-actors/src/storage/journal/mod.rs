@@ -466,6 +466,7 @@ impl Handler<Probe> for JournalActor {
     type Result = ();
 
     fn handle(&mut self, Probe { file, done }: Probe, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("journal");
         self.shared.note_waiting_records();
         // The journal needs neither a further descriptor nor free space to go on.
         let is_broken = match file.open_or_create() {
