@@ -8,7 +8,7 @@ use consensus_core::{
 
 use crate::{
     driver::{Driver, PAUSE},
-    node::id,
+    runner::id,
 };
 
 fn hand_over(to: Option<u64>) -> Ask {

@@ -8,7 +8,7 @@ use consensus_core::{
 use crate::{
     client::{command, identity},
     driver::Driver,
-    node::id,
+    runner::id,
 };
 
 // Goal: the attempts of different calls have different numbers, however often the leader changes.

@@ -21,7 +21,7 @@ use crate::{
     driver::{DEADLINE, PAUSE, RETRY_AFTER},
     keys::Pages,
     kv::{self, Command, Kv},
-    node::id,
+    runner::id,
 };
 
 const NOON: WallTime = WallTime(43_200_000);

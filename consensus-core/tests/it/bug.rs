@@ -4,11 +4,9 @@
 use consensus_core::{
     StateMachine,
     client::Client,
-    fast_paxos,
     identity::Record,
     journal::{self, Disk},
-    multi_paxos, paxos,
-    raft::Builder,
+    paxos,
     replica::{Replica, VoterClocks},
     saga::{Barrier, Ledger, NestedSagas, Saga},
     snapshot::{Draft, Store},
@@ -45,39 +43,10 @@ mod active_bug {
 #[cfg(feature = "mutants")]
 pub(crate) use active_bug::with;
 
-/// Puts the bug into a configuration, if it is a bug of Raft.
-pub(crate) fn configured(builder: Builder) -> Builder {
-    #[cfg(feature = "mutants")]
-    match active_bug::bug() {
-        Some(consensus_core::mutants::Bug::Raft(mutant)) => return builder.mutant(mutant),
-        Some(consensus_core::mutants::Bug::Node(mutant)) => return builder.node_mutant(mutant),
-        _ => {}
-    }
-    builder
-}
-
 /// Puts the bug into a configuration, if it is a bug of Basic Paxos.
 pub(crate) fn paxos(builder: paxos::Builder) -> paxos::Builder {
     #[cfg(feature = "mutants")]
     if let Some(consensus_core::mutants::Bug::Paxos(mutant)) = active_bug::bug() {
-        return builder.mutant(mutant);
-    }
-    builder
-}
-
-/// Puts the bug into a configuration, if it is a bug of Fast Paxos.
-pub(crate) fn fast_paxos(builder: fast_paxos::Builder) -> fast_paxos::Builder {
-    #[cfg(feature = "mutants")]
-    if let Some(consensus_core::mutants::Bug::FastPaxos(mutant)) = active_bug::bug() {
-        return builder.mutant(mutant);
-    }
-    builder
-}
-
-/// Puts the bug into a configuration, if it is a bug of Multi-Paxos.
-pub(crate) fn multi_paxos(builder: multi_paxos::Builder) -> multi_paxos::Builder {
-    #[cfg(feature = "mutants")]
-    if let Some(consensus_core::mutants::Bug::MultiPaxos(mutant)) = active_bug::bug() {
         return builder.mutant(mutant);
     }
     builder

@@ -16,7 +16,7 @@ use rand_chacha::{
 
 use crate::{
     driver::{DEADLINE, Driver, PAUSE, RETRY_AFTER},
-    node::id,
+    runner::id,
 };
 
 pub(crate) fn command() -> Ask {

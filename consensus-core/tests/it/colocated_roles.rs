@@ -8,7 +8,7 @@ use consensus_core::{
     colocated_roles::{ColocatedRoles, Entry, Roles},
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 const LEFT: RoleId = RoleId(0);
 const RIGHT: RoleId = RoleId(1);

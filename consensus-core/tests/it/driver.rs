@@ -12,7 +12,7 @@ use consensus_core::{
     replica::Rejection,
 };
 
-use crate::{bug, client::command, node::id};
+use crate::{bug, client::command, runner::id};
 
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);

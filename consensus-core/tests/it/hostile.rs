@@ -20,7 +20,7 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 const ROUNDS: u64 = 400;
 const STEPS: u64 = 150;

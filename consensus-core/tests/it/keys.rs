@@ -12,7 +12,7 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{bug, kv, node::id};
+use crate::{bug, kv, runner::id};
 
 const NOON: WallTime = WallTime(43_200_000);
 

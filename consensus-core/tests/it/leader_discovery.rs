@@ -13,7 +13,7 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 /// A [`LeaderDiscovery`] and its clock.
 struct TestClient {

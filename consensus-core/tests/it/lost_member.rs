@@ -16,7 +16,7 @@ use consensus_core::{
     snapshot::Cut,
 };
 
-use crate::{kv, node::id};
+use crate::{kv, runner::id};
 
 const GROUP: GroupId = GroupId(1);
 const NOON: WallTime = WallTime(43_200_000);

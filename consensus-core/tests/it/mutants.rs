@@ -2,7 +2,7 @@
 //!
 //! `cargo test -p consensus-core --features mutants --test it mutants`
 
-use std::{collections::BTreeSet, fs, io, path::PathBuf};
+use std::collections::BTreeSet;
 
 use consensus_core::{
     client, fast_paxos,
@@ -10,7 +10,13 @@ use consensus_core::{
     paxos, raft, replica,
 };
 
-use crate::{bug, multi_paxos, paxos::script::traced as traced_decision, raft::traced};
+use crate::{
+    bug,
+    kv_host::KvHost,
+    multi_paxos::MultiPaxos,
+    paxos::host::DecisionHost,
+    runner::{self, Ending, Host},
+};
 
 // Goal: each bug has its own name, is found by that name, and breaks its own rule.
 #[test]
@@ -30,9 +36,7 @@ fn names_and_rules_of_bugs_are_unique() {
 // Method: with the bug put back, the script leaves another trace, or an invariant fails.
 #[test]
 fn scripts_find_raft_bugs() {
-    for mutant in raft::Mutant::ALL {
-        find(Bug::Raft(*mutant), "raft", traced);
-    }
+    find_all::<KvHost<raft::Raft>>("raft", raft::Mutant::ALL.iter().copied().map(Bug::Raft));
 }
 
 // Goal: so is each rule by which a follower reads in one round trip.
@@ -43,7 +47,7 @@ fn scripts_find_bugs_of_quick_reads() {
         (NodeMutant::ReadReplyCoversLater, "read_follower_batch.txt"),
         (NodeMutant::ReadIndexCommitsUnmatched, "read_follower_other_log.txt"),
     ] {
-        find_in(script, Bug::Node(mutant), "raft", traced);
+        find::<KvHost<raft::Raft>>("raft", script, Bug::Node(mutant));
     }
 }
 
@@ -51,15 +55,14 @@ fn scripts_find_bugs_of_quick_reads() {
 // Method: as for Raft's rules.
 #[test]
 fn scripts_find_paxos_bugs() {
-    Bug::of_paxos().for_each(|bug| find(bug, "paxos", traced_decision::<paxos::Role>));
+    find_all::<DecisionHost<paxos::Role>>("paxos", Bug::of_paxos());
 }
 
 // Goal: each of Fast Paxos's rules is tested by a golden script, which fails if the rule is broken.
 // Method: as for Raft's rules.
 #[test]
 fn scripts_find_fast_paxos_bugs() {
-    let traced = traced_decision::<fast_paxos::Role>;
-    Bug::of_fast_paxos().for_each(|bug| find(bug, "fast_paxos", traced));
+    find_all::<DecisionHost<fast_paxos::Role>>("fast_paxos", Bug::of_fast_paxos());
 }
 
 // Goal: each of Multi-Paxos's rules is tested by a golden script, which fails if the rule is
@@ -67,21 +70,17 @@ fn scripts_find_fast_paxos_bugs() {
 // Method: as for Raft's rules.
 #[test]
 fn scripts_find_multi_paxos_bugs() {
-    Bug::of_multi_paxos().for_each(|bug| find(bug, "multi_paxos", multi_paxos::traced));
+    find_all::<KvHost<MultiPaxos>>("multi_paxos", Bug::of_multi_paxos());
 }
 
-/// Checks that the script of a bug fails with the bug, and passes without it.
-fn find(bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
-    find_in(bug.pinned_by(), bug, protocol, traced);
+fn find_all<H: Host>(folder: &str, bugs: impl Iterator<Item = Bug>) {
+    bugs.for_each(|bug| find::<H>(folder, bug.pinned_by(), bug));
 }
 
-fn find_in(name: &str, bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
-    let folder = env!("CARGO_MANIFEST_DIR");
-    let path = PathBuf::from(folder).join("tests/scripts").join(protocol).join(name);
-    let script = fs::read_to_string(&path).expect("the script is there");
-    let leaves = |bug| bug::with(bug, || traced(&script).is_ok_and(|trace| trace == script));
-    assert!(matches!(leaves(None), Ok(true)), "{name} passes");
-    assert!(!matches!(leaves(Some(bug)), Ok(true)), "{name} does not find {bug}");
+/// Checks that a script fails with the bug, and passes without it.
+fn find<H: Host>(folder: &str, script: &str, bug: Bug) {
+    let ending = runner::run_with_bug::<H>(folder, script, bug);
+    assert_ne!(ending, Ending::SameTrace, "{script} does not find {bug}");
 }
 
 // Goal: each rule of replicas, clients, sagas and transactions is tested by a test, which fails if

@@ -11,7 +11,7 @@ use consensus_core::{
 use crate::{
     client::{NOT_LEADER, asked, command, query},
     driver::{DEADLINE, Driver, PAUSE, RETRY_AFTER},
-    node::id,
+    runner::id,
 };
 
 // Goal: a client with a local replica sends every query to it, whichever node leads. It repeats a

@@ -7,7 +7,7 @@ use consensus_core::{
     snapshot::Cut,
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 fn recovered(records: Vec<Record>, first: u64) -> Result<Raft, RecoverError> {
     let members = Members::new((1..=3).map(id)).expect("there are some");

@@ -11,7 +11,7 @@ use consensus_core::{
     sim::{Change, Store},
 };
 
-use crate::{bug, kv, node::id};
+use crate::{bug, kv, runner::id};
 
 const GROUP: GroupId = GroupId(3);
 const NOON: WallTime = WallTime(43_200_000);

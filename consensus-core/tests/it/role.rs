@@ -5,7 +5,7 @@ use consensus_core::{
     role::{self, Next, Seated, Step},
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 /// A process whose roles may pass an input on. Its records show what happened.
 #[derive(Clone, Debug)]

@@ -16,7 +16,7 @@ use consensus_core::{
     snapshot::SnapshotId,
 };
 
-use crate::{bug, kv, node::id};
+use crate::{bug, kv, runner::id};
 
 const NOON: WallTime = WallTime(43_200_000);
 

@@ -14,7 +14,7 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::node::id;
+use crate::runner::id;
 
 fn plan(seed: u64) -> Plan {
     let builder = Plan::builder().seed(seed).nodes(3 + seed % 2 * 2);

@@ -8,7 +8,7 @@ use consensus_core::{
     snapshot::{Cut, Draft, Manifest, Opened, Received, SnapshotError, Store},
 };
 
-use crate::{bug, encoding, node::id};
+use crate::{bug, encoding, runner::id};
 
 const GROUP: GroupId = GroupId(5);
 const CHUNK_BYTES: usize = 16;

@@ -7,7 +7,7 @@ use consensus_core::{
     snapshot::{Cut, Order, Report, Saved, SnapshotId},
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 const MEBIBYTE: usize = 1 << 20;
 

@@ -5,7 +5,7 @@ use std::{hash::DefaultHasher, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Input, LogProtocol, StoredLog, WallTime,
+    Input, LogProtocol, StoredLog, Token, WallTime,
     codec::Encode,
     epaxos::{Control, EPaxos},
     mutants::{Bug, NodeMutant},
@@ -15,11 +15,12 @@ use consensus_core::{
 use test_each_file::test_each_path;
 
 use crate::{
-    cluster::{Cluster, Scripted, id},
-    random, script,
+    host::{self, ListCluster, ListHost, ListProtocol},
+    random,
+    runner::{self, Arguments, Host, ScriptResult, id, links::Link, only},
 };
 
-impl Scripted for EPaxos {
+impl ListProtocol for EPaxos {
     fn hash_state(&self, out: &mut DefaultHasher) {
         self.fingerprint(out);
     }
@@ -31,19 +32,22 @@ impl Scripted for EPaxos {
         marked(Envelope { at: WallTime(0), body }.encoded().into(), key.is_some())
     }
 
-    fn input(verb: &str, words: &[&str]) -> Input<Self> {
+    fn input(verb: &str, arguments: &mut Arguments<'_>) -> ScriptResult<Input<Self>> {
         assert_eq!(verb, "recover");
-        let (owner, counter) = words[0].split_once('.').unwrap();
-        Input::Control(Control::Recover(owner.parse().unwrap(), counter.parse().unwrap()))
+        let (owner, counter) =
+            arguments.word()?.split_once('.').ok_or("an instance is written 1.2")?;
+        Ok(Input::Control(Control::Recover(owner.parse()?, counter.parse()?)))
     }
 }
 
-test_each_path! { in "./consensus-core/tests/scripts/epaxos" as scripts => script::run::<EPaxos> }
+test_each_path! {
+    in "./consensus-core/tests/scripts/epaxos" as scripts => runner::run::<ListHost<EPaxos>>
+}
 
 // Goal: each rule has a script that fails without it.
 #[test]
 fn scripts_find_bugs() {
-    script::find_bugs::<EPaxos>("epaxos");
+    host::find_bugs::<EPaxos>("epaxos");
 }
 
 // Goal: the invariants hold, and histories are linearizable, for a single state and for a family.
@@ -59,17 +63,26 @@ fn damaged_messages_cause_no_panic() {
     random::damage_messages::<EPaxos>();
 }
 
+fn stored_log(cluster: &ListCluster<EPaxos>, node: u64) -> StoredLog {
+    let role = only(id(node));
+    EPaxos::stored_log(cluster.host.config(role), cluster.role(role).disk.records()).unwrap()
+}
+
+fn has_blank_disk(cluster: &ListCluster<EPaxos>, node: u64) -> bool {
+    cluster.role(only(id(node))).disk.upto() == Token(0)
+}
+
 // Goal: `recover` with all disks keeps each acknowledged command, although no disk has all.
 #[test]
 fn disks_share_their_commits() {
-    let mut cluster = Cluster::<EPaxos>::new((1..=3).map(|node| script::config(node, 3, None)));
-    cluster.run(&[1, 2, 3], 100, None);
-    for (owner, command) in [("1", "k:a"), ("2", "l:b")] {
-        script::carry_out(&mut cluster, "put", &[owner, command], None);
-        cluster.settle(&[1, 2], Some("Commit"));
-        cluster.links.clear();
+    let mut cluster = ListCluster::start("3", None);
+    cluster.execute("run 100");
+    for put in ["put 1 k:a", "put 2 l:b"] {
+        cluster.execute(put);
+        cluster.execute("settle 1 2 until=Commit");
+        cluster.execute("drop");
     }
-    let mut logs = [1, 2, 3].map(|node| cluster.node(node).stored_log());
+    let mut logs = [1, 2, 3].map(|node| stored_log(&cluster, node));
     let commands = |log: &StoredLog| log.entries.iter().flatten().count();
     assert_eq!(logs.each_ref().map(commands), [1, 1, 0]);
     StoredLog::combine(&mut logs.each_mut());
@@ -78,9 +91,9 @@ fn disks_share_their_commits() {
 
 /// Proposes commands on random nodes, and delivers some of the messages. Returns the cluster
 /// and the commands.
-fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (Cluster<EPaxos>, Vec<String>) {
-    let mut cluster = Cluster::new((1..=nodes).map(|node| script::config(node, nodes, bug)));
-    cluster.run(&Vec::from_iter(1..=nodes), 100, None);
+fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (ListCluster<EPaxos>, Vec<String>) {
+    let mut cluster = ListCluster::start(&nodes.to_string(), bug);
+    cluster.execute("run 100");
     let mut state = seed;
     let mut draw = |below: u64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -91,15 +104,16 @@ fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (Cluster<EPaxos>,
         let node = 1 + draw(nodes);
         if draw(nodes * 3) == 0 {
             let command = format!("{}c{step}", ["k:", "k:", "l:", ""][draw(4) as usize]);
-            script::carry_out(&mut cluster, "put", &[&node.to_string(), &command], None);
+            cluster.execute(&format!("put {node} {command}"));
             commands.push(command);
         } else if seed.is_multiple_of(3) && draw(nodes * 4) == 0 {
             // The node takes its peers for dead, and begins to recover their instances.
-            cluster.tick(node, 700);
+            cluster.execute(&format!("tick 700 {node}"));
         } else {
             // Half of the runs hold the commits back, so that only one disk has each.
             let held_back = seed.is_multiple_of(2).then_some("Commit");
-            cluster.deliver((node, 1 + draw(nodes)), held_back);
+            let link = Link { from: id(node), to: id(1 + draw(nodes)) };
+            cluster.deliver_first(link, held_back);
         }
     }
     (cluster, commands)
@@ -109,13 +123,12 @@ fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (Cluster<EPaxos>,
 fn check_majorities(bug: Option<Bug>) {
     for (nodes, seed) in [3, 5].into_iter().flat_map(|nodes| (0..60).map(move |seed| (nodes, seed)))
     {
-        let (mut cluster, commands) = interrupted_run(nodes, seed, bug);
+        let (cluster, commands) = interrupted_run(nodes, seed, bug);
         for first in 0..nodes {
             let majority = (first..=first + nodes / 2).map(|place| 1 + place % nodes);
             let (blank, written): (Vec<_>, Vec<_>) =
-                majority.partition(|node| cluster.node(*node).is_blank());
-            let mut logs =
-                Vec::from_iter(written.iter().map(|node| cluster.node(*node).stored_log()));
+                majority.partition(|node| has_blank_disk(&cluster, *node));
+            let mut logs = Vec::from_iter(written.iter().map(|node| stored_log(&cluster, *node)));
             let blank = Vec::from_iter(blank.into_iter().map(id));
             consensus_core::internal::recover_open_instances(
                 &mut Vec::from_iter(&mut logs),
@@ -129,7 +142,8 @@ fn check_majorities(bug: Option<Bug>) {
             let recovered = Vec::from_iter(entries.into_iter().flatten().filter_map(text_of));
             for (node, other_key) in (1..=nodes).flat_map(|node| [(node, "k:"), (node, "l:")]) {
                 let interferes = |text: &&String| !text.starts_with(other_key);
-                let applied = Vec::from_iter(cluster.node(node).applied.iter().filter(interferes));
+                let applied =
+                    Vec::from_iter(cluster.host.nodes[&id(node)].applied.iter().filter(interferes));
                 let kept = Vec::from_iter(recovered.iter().copied().filter(interferes));
                 assert!(
                     kept.starts_with(&applied),
@@ -157,19 +171,19 @@ fn majority_loses_a_commit_without_recovery() {
 // and a disk that has missed the switch gets them from that node.
 #[test]
 fn disks_are_read_across_epochs() {
-    let mut cluster = Cluster::<EPaxos>::new((1..=4).map(|node| script::config(node, 4, None)));
-    cluster.run(&[1, 2, 3, 4], 100, None);
-    script::carry_out(&mut cluster, "put", &["1", "a"], None);
-    cluster.settle(&[1, 2, 3, 4], None);
-    let early = cluster.node(4).stored_log();
-    cluster.node(3).cannot_save = true;
-    script::carry_out(&mut cluster, "remove", &["1", "4"], None);
-    cluster.run(&[1, 2, 3, 4], 300, None);
-    script::carry_out(&mut cluster, "put", &["3", "b"], None);
-    cluster.settle(&[1, 2, 3], None);
-    assert_eq!(cluster.node(3).process.status().term, 2);
+    let mut cluster = ListCluster::start("4", None);
+    cluster.execute("run 100");
+    cluster.execute("put 1 a");
+    cluster.execute("settle");
+    let early = stored_log(&cluster, 4);
+    cluster.execute("unsaveable 3");
+    cluster.execute("remove 1 4");
+    cluster.execute("run 300");
+    cluster.execute("put 3 b");
+    cluster.execute("settle 1 2 3");
+    assert_eq!(cluster.process(id(3)).status().term, 2);
 
-    let mut logs = [early, cluster.node(3).stored_log()];
+    let mut logs = [early, stored_log(&cluster, 3)];
     let commands = |log: &StoredLog| log.entries.iter().flatten().count();
     assert_eq!(logs.each_ref().map(commands), [1, 2]);
     StoredLog::combine(&mut logs.each_mut());

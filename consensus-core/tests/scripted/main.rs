@@ -1,8 +1,12 @@
 //! Golden scripts, exhaustive searches and random runs, for any protocol that replicates a log.
+//!
+//! They compute much, so they are not part of `it`, which `make test` builds without optimization.
 
-mod cluster;
 mod epaxos;
+mod host;
 mod random;
-mod script;
+#[path = "../runner/mod.rs"]
+mod runner;
 mod search;
+mod verbs;
 mod zab;

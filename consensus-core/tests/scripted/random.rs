@@ -9,13 +9,10 @@ use consensus_core::{
 };
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 
-use crate::{
-    cluster::{Cluster, Scripted, id},
-    script::{carry_out, config},
-};
+use crate::host::{ListCluster, ListProtocol};
 
 /// Runs clusters of all sizes under all faults. A seed must always give the same run.
-pub(crate) fn simulate<P: Scripted, S: StateMachine>(workload: &dyn Workload<S>) {
+pub(crate) fn simulate<P: ListProtocol, S: StateMachine>(workload: &dyn Workload<S>) {
     for seed in 0..14 {
         let plan =
             Plan::builder().nodes(1 + seed % 7).faults(Profile::All.faults()).operations(100);
@@ -27,30 +24,33 @@ pub(crate) fn simulate<P: Scripted, S: StateMachine>(workload: &dyn Workload<S>)
 }
 
 /// Changes a byte in the messages of a run. Each one must be refused, or handled without a panic.
-pub(crate) fn damage_messages<P: Scripted>() {
-    let mut cluster = Cluster::<P>::new((1..=3).map(|node| config(node, 3, None)));
+pub(crate) fn damage_messages<P: ListProtocol>() {
+    let mut cluster = ListCluster::<P>::start("3", None);
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let mut handled = 0;
     let mut below = |limit: usize| random.next_u32() as usize % limit;
     for _ in 0..1_000 {
-        let node = ["1", "2", "3"][below(3)];
+        let node = 1 + below(3);
         match below(20) {
-            0 => carry_out(&mut cluster, ["restart", "snapshot", "read"][below(3)], &[node], None),
-            1..4 => carry_out(&mut cluster, "put", &[node, "a"], None),
-            4..10 => carry_out(&mut cluster, "tick", &["100", node], None),
+            0 => {
+                let verb = ["restart", "snapshot", "read"][below(3)];
+                cluster.execute(&format!("{verb} {node}"));
+            }
+            1..4 => cluster.execute(&format!("put {node} a")),
+            4..10 => cluster.execute(&format!("tick 100 {node}")),
             _ => {}
         }
-        for ((from, to), link) in cluster.links.clone() {
-            let Some(mut bytes) = link.front().map(|message| message.to_vec()) else { continue };
+        for (link, _) in cluster.links.busy() {
+            let mut bytes = cluster.links.peek(link, 0).unwrap().bytes.to_vec();
             let place = below(bytes.len());
             bytes[place] = [0, 1, 7, 0x7f, 0xff][below(5)];
             if let Ok(message) = P::Message::decode_all(bytes.into()) {
-                let mut process = cluster.nodes[&to].process.clone();
+                let mut process = cluster.process(link.to).clone();
                 let out = &mut Effects::default();
-                process.step(Time::ZERO, Input::Receive { from: id(from), message }, out);
+                process.step(Time::ZERO, Input::Receive { from: link.from, message }, out);
                 handled += 1;
             }
-            cluster.deliver((from, to), None);
+            cluster.deliver(link, 0);
         }
     }
     assert!(handled > 100, "{handled}");

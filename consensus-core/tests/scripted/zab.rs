@@ -11,20 +11,25 @@ use consensus_core::{
 };
 use test_each_file::test_each_path;
 
-use crate::{cluster::Scripted, random, script};
+use crate::{
+    host::{self, ListHost, ListProtocol},
+    random, runner,
+};
 
-impl Scripted for Zab {
+impl ListProtocol for Zab {
     fn hash_state(&self, out: &mut DefaultHasher) {
         self.fingerprint(out);
     }
 }
 
-test_each_path! { in "./consensus-core/tests/scripts/zab" as scripts => script::run::<Zab> }
+test_each_path! {
+    in "./consensus-core/tests/scripts/zab" as scripts => runner::run::<ListHost<Zab>>
+}
 
 // Goal: each rule has a script that fails without it.
 #[test]
 fn scripts_find_bugs() {
-    script::find_bugs::<Zab>("zab");
+    host::find_bugs::<Zab>("zab");
 }
 
 // Goal: the invariants hold, and histories are linearizable.
@@ -43,7 +48,7 @@ fn damaged_messages_cause_no_panic() {
 #[test]
 fn counters_do_not_wrap() {
     let vote = |index, bug| {
-        let config = script::config(1, 3, bug);
+        let config = host::config(1, 3, bug);
         let mut out = Effects::default();
         let cut = Cut { index: Index(index), term: 1, membership: config.membership.clone() };
         let records = Vec::from_iter((1..).map(Token).zip(Zab::first_records(&cut)));

@@ -20,7 +20,7 @@ use consensus_core::{
 use serde::de::DeserializeOwned;
 
 use super::actor::{Actor, Command, Step};
-use crate::{bug, kv, node::id};
+use crate::{bug, kv, runner::id};
 
 struct View;
 

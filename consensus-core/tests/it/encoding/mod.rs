@@ -21,7 +21,7 @@ use self::shapes::{
     Adjacent, Draw, Flat, Kind, Numbers, Options, Patch, Shape, Skips, Tagged, Texts, Unordered,
     Untagged,
 };
-use crate::{bug, kv, node::id};
+use crate::{bug, kv, runner::id};
 
 const GROUP: GroupId = GroupId(8);
 

@@ -18,7 +18,7 @@ use super::{
     GROUP, apply, encoded,
     shapes::{Adjacent, Draw, Numbers, Texts},
 };
-use crate::node::id;
+use crate::runner::id;
 
 /// A state of several MiB.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

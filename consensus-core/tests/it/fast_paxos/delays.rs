@@ -7,61 +7,36 @@
 
 use std::collections::BTreeSet;
 
-use consensus_core::{NodeId, fast_paxos, paxos};
+use consensus_core::{fast_paxos, paxos};
 
 use crate::{
-    node::id,
-    paxos::cluster::{Cluster, Options, Tested},
+    paxos::host::{DecisionHost, DecisionProtocol},
+    runner::{Cluster, id},
 };
 
 const ACCEPTORS: u64 = 5;
 
-struct Delays<P: Tested>(Cluster<P>);
+fn start<P: DecisionProtocol>() -> Cluster<DecisionHost<P>> {
+    Cluster::start(&format!("nodes={ACCEPTORS}"), None)
+}
 
-impl<P: Tested> Delays<P> {
-    fn new() -> Self {
-        Self(Cluster::new(&Options { acceptors: ACCEPTORS, ..Options::default() }))
-    }
-
-    fn nodes() -> impl Iterator<Item = NodeId> {
-        (1..=ACCEPTORS).map(id)
-    }
-
-    fn persist(&mut self) {
-        while Self::nodes()
-            .flat_map(|node| P::SEATS.iter().map(move |seat| (node, *seat)))
-            .fold(0, |written, (node, seat)| written + self.0.persist(node, seat, usize::MAX))
-            > 0
-        {}
-    }
-
-    /// Delivers all waiting messages. Returns whether there were any.
-    fn deliver(&mut self) -> bool {
-        let busy = self.0.links().busy();
-        for ((from, to), count) in &busy {
-            (0..*count).for_each(|_| self.0.deliver(*from, *to, 0));
+/// Returns after how many delays the first learner knows the value, and after how many the last
+/// one.
+fn delays_until_learned<P: DecisionProtocol>(mut cluster: Cluster<DecisionHost<P>>) -> (u32, u32) {
+    let nodes = cluster.ids();
+    let mut first = None;
+    let mut delays = 0;
+    loop {
+        while cluster.write_disks(&nodes, None) {}
+        let learned_count = cluster.host.learned.len();
+        if learned_count > 0 {
+            first.get_or_insert(delays);
         }
-        self.persist();
-        !busy.is_empty()
-    }
-
-    /// Returns after how many delays the first learner knows the value, and after how many the last
-    /// one.
-    fn delays_until_learned(&mut self) -> (u32, u32) {
-        self.persist();
-        let mut first = None;
-        let mut delays = 0;
-        loop {
-            let knows = self.0.nodes().filter(|(_, node)| node.applied.is_some()).count();
-            if knows > 0 {
-                first.get_or_insert(delays);
-            }
-            if knows == ACCEPTORS as usize {
-                return (first.unwrap_or(delays), delays);
-            }
-            assert!(self.deliver(), "somebody is never told");
-            delays += 1;
+        if learned_count == nodes.len() {
+            return (first.unwrap_or(delays), delays);
         }
+        assert!(cluster.deliver_in_flight(&nodes), "somebody is never told");
+        delays += 1;
     }
 }
 
@@ -73,12 +48,12 @@ impl<P: Tested> Delays<P> {
 #[test]
 fn fast_decision_takes_two_delays() {
     for node in (1..=ACCEPTORS).map(id) {
-        let mut fast = Delays::<fast_paxos::Role>::new();
-        fast.0.propose(node, "x");
-        assert_eq!(fast.delays_until_learned(), (2, 2), "{node}");
-        let mut basic = Delays::<paxos::Role>::new();
-        basic.0.propose(node, "x");
-        assert_eq!(basic.delays_until_learned(), (4, 4), "{node}");
+        let mut fast = start::<fast_paxos::Role>();
+        fast.propose(node, "x");
+        assert_eq!(delays_until_learned(fast), (2, 2), "{node}");
+        let mut basic = start::<paxos::Role>();
+        basic.propose(node, "x");
+        assert_eq!(delays_until_learned(basic), (4, 4), "{node}");
     }
 }
 
@@ -88,13 +63,13 @@ fn fast_decision_takes_two_delays() {
 // other.
 #[test]
 fn recovery_from_a_collision_takes_two_more_delays() {
-    let mut fast = Delays::<fast_paxos::Role>::new();
+    let mut fast = start::<fast_paxos::Role>();
     let cut: BTreeSet<(u64, u64)> = BTreeSet::from([(2, 4), (2, 5), (3, 1), (3, 2), (3, 3)]);
     for (from, to) in cut {
-        fast.0.links_mut().cut(id(from), id(to));
+        fast.links.cut(id(from), id(to));
     }
-    fast.0.propose(id(2), "x");
-    fast.0.propose(id(3), "y");
-    fast.0.links_mut().heal();
-    assert_eq!(fast.delays_until_learned(), (4, 4));
+    fast.propose(id(2), "x");
+    fast.propose(id(3), "y");
+    fast.links.heal();
+    assert_eq!(delays_until_learned(fast), (4, 4));
 }

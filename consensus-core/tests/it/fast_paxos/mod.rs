@@ -11,6 +11,8 @@ mod validation;
 use consensus_core::fast_paxos::Role;
 use test_each_file::test_each_path;
 
-use crate::paxos::script;
+use crate::{paxos::host::DecisionHost, runner};
 
-test_each_path! { in "./consensus-core/tests/scripts/fast_paxos" as scripts => script::run::<Role> }
+test_each_path! {
+    in "./consensus-core/tests/scripts/fast_paxos" as scripts => runner::run::<DecisionHost<Role>>
+}

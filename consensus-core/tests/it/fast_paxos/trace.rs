@@ -1,17 +1,17 @@
 //! Formats the messages, records and states of Fast Paxos for traces.
 
 use consensus_core::{
-    GroupId, Members, NodeId,
+    Address, GroupId, RoleId,
     fast_paxos::{Config, Message, Proposal, Quorums, Record, Role},
-    paxos,
+    mutants::Bug,
 };
 
 use crate::{
-    bug,
     paxos::{
-        cluster::{Options, Tested},
+        host::{DecisionProtocol, Options},
         trace::value,
     },
+    runner::verbs::BEAT,
 };
 
 fn proposal(proposal: &Proposal) -> String {
@@ -22,27 +22,27 @@ fn voted(voted: Option<&Proposal>) -> String {
     voted.map_or_else(|| "none".into(), proposal)
 }
 
-impl Tested for Role {
-    type Settings = Config;
-
-    fn settings(node: NodeId, acceptors: &Members, options: &Options) -> Config {
-        let mut builder = Config::builder(node, GroupId::named("test"), acceptors.clone())
-            .learners(options.learners())
-            .retry(options.retry)
-            .seed(node.number());
-        if let Some((prepare, accept)) = options.quorums {
-            let classic = paxos::Quorums::new(acceptors, prepare, accept);
-            let classic = classic.expect("a script names quorums that meet");
+impl DecisionProtocol for Role {
+    fn configure(role: Address, options: &Options) -> (Config, RoleId) {
+        let acceptors = &options.acceptors;
+        let mut builder = Config::builder(role.node, GroupId::named("test"), acceptors.clone())
+            .learners(options.learners.clone())
+            .retry(BEAT)
+            .seed(role.node.number());
+        if let Some(classic) = options.quorums {
             let quorums = match options.fast {
                 Some(fast) => Quorums::new(acceptors, classic, fast),
                 None => Quorums::fewest(acceptors, classic),
             };
             builder = builder.quorums(quorums.unwrap_or_else(|error| panic!("{error}")));
         }
-        bug::fast_paxos(builder).build().expect("test configurations are valid")
+        if let Some(Bug::FastPaxos(mutant)) = options.bug {
+            builder = builder.mutant(mutant);
+        }
+        (builder.build().expect("test configurations are valid"), role.seat)
     }
 
-    fn message(message: &Message) -> String {
+    fn format_message(message: &Message) -> String {
         match message {
             Message::Prepare { ballot } => format!("Prepare {ballot}"),
             Message::Promise { ballot, voted: found } => {
@@ -58,7 +58,7 @@ impl Tested for Role {
         }
     }
 
-    fn record(record: &Record) -> String {
+    fn format_record(record: &Record) -> String {
         match record {
             Record::Round(round) => format!("round {}", round.0),
             Record::Promised(ballot) => format!("promised {ballot}"),
@@ -67,7 +67,7 @@ impl Tested for Role {
         }
     }
 
-    fn describe(&self) -> String {
+    fn format_state(&self) -> String {
         match self {
             Self::Proposer(proposer) => {
                 let (phase, at) = proposer.phase();

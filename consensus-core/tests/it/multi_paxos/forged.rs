@@ -1,38 +1,37 @@
 //! Forged messages, which scripts describe.
 
-use std::error::Error;
-
 use consensus_core::{
     Index, Members, NodeId, WallTime,
-    colocated_roles::Addressed,
-    multi_paxos::{Message, Value, Values, Vote},
+    multi_paxos::{Ballot, Message, Value, Values, Vote},
+    paxos::Round,
 };
 
-use super::verbs::{BallotArgument, Verb};
-use crate::{kv, raft::parse_command};
+use crate::{
+    kv,
+    kv_host::verbs::parse_command,
+    runner::{Arguments, ScriptResult},
+};
 
-/// Makes the message that a `forge` command describes.
-pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>> {
-    #[rustfmt::skip]
-    let Verb::Forge {
-        kind, ballot, by, first, upto, last, base, chosen, round, promise, values, votes, ..
-    } = verb else { return Err("nothing else forges".into()) };
-    let slot = |slot: &Option<u64>| Index(slot.unwrap_or(0));
-    let first = slot(first);
-    let upto = slot(upto);
-    let last = slot(last);
-    let base = slot(base);
-    let chosen = slot(chosen);
-    let values = read_values(values.as_deref())?;
-    let round = round.unwrap_or(0);
-    let ballot = ballot.map(|BallotArgument(ballot)| ballot).ok_or("of which ballot is it?");
-    let by = by.map(|BallotArgument(ballot)| ballot);
-    let message = match kind.as_str() {
+/// Makes a message from its name in lower case, and its fields as options.
+pub(super) fn message(arguments: &mut Arguments<'_>) -> ScriptResult<Message> {
+    let mut slot = |name| arguments.option(name).map(|slot| Index(slot.unwrap_or(0)));
+    let first = slot("first")?;
+    let upto = slot("upto")?;
+    let last = slot("last")?;
+    let base = slot("base")?;
+    let chosen = slot("chosen")?;
+    let values = read_values(arguments.text_option("values"))?;
+    let round = arguments.option("round")?.unwrap_or(0);
+    let ballot = arguments.text_option("ballot").map(read_ballot).transpose()?;
+    let ballot = ballot.ok_or("of which ballot is it?");
+    // The ballot of the leader that told the sender to campaign, or the ballot that was promised.
+    let by = arguments.text_option("by").map(read_ballot).transpose()?;
+    Ok(match arguments.word()? {
         "canvass" => Message::Canvass { ballot: ballot? },
         "support" => Message::Support { ballot: ballot?, chosen },
         "prepare" => Message::Prepare { ballot: ballot?, first, transfer: by },
         "promise" => {
-            let votes = read_votes(votes.as_deref())?;
+            let votes = read_votes(arguments.text_option("votes"))?;
             Message::Promise { ballot: ballot?, first, votes, upto, last, base }
         }
         "accept" => Message::Accept { ballot: ballot?, first, values, chosen },
@@ -43,7 +42,7 @@ pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>>
         }
         "heartbeat" => Message::Heartbeat { ballot: ballot?, round, chosen },
         "heartbeatreply" => {
-            let promise = promise.as_ref().map(|argument| argument.0);
+            let promise = arguments.duration_option("promise")?;
             Message::HeartbeatReply { ballot: ballot?, round, promise, known: chosen, base }
         }
         "takeover" => Message::TakeOver { ballot: ballot? },
@@ -54,17 +53,23 @@ pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>>
         "chosen" => Message::Chosen { ballot: ballot?, upto },
         "voted" => Message::Voted { ballot: ballot?, first, values, chosen },
         other => return Err(format!("{other:?} is no message").into()),
-    };
-    Ok(Addressed { seat: message.seat(), message })
+    })
+}
+
+/// Reads `3.2`, or `7/3.2` for a ballot under the configuration of slot 7.
+fn read_ballot(text: &str) -> ScriptResult<Ballot> {
+    let (era, text) = text.split_once('/').unwrap_or(("0", text));
+    let (round, node) = text.split_once('.').ok_or("a ballot is written 3.2")?;
+    Ok(Ballot { era: Index(era.parse()?), round: Round(round.parse()?), node: node.parse()? })
 }
 
 /// Reads `put a 1, noop, <1 2 3>`. The same text always gives the same command.
-fn read_values(text: Option<&str>) -> Result<Values, Box<dyn Error>> {
+fn read_values(text: Option<&str>) -> ScriptResult<Values> {
     let texts = text.into_iter().flat_map(|text| text.split(", "));
     texts.map(read_value).collect::<Result<Vec<_>, _>>().map(Into::into)
 }
 
-fn read_value(text: &str) -> Result<Value, Box<dyn Error>> {
+fn read_value(text: &str) -> ScriptResult<Value> {
     if text == "noop" {
         return Ok(Value::NoOp);
     }
@@ -73,17 +78,17 @@ fn read_value(text: &str) -> Result<Value, Box<dyn Error>> {
         let voters = Members::new(voters).ok_or("nobody votes")?;
         return Ok(Value::Membership(voters.into()));
     }
-    let words: Vec<_> = text.split(' ').map(str::to_owned).collect();
+    let words: Vec<_> = text.split(' ').collect();
     Ok(Value::Command(kv::keyed(text, WallTime(0), &parse_command(&words)?)))
 }
 
 /// Reads `3@1.2 put a 1, 4@1.2 noop`.
-fn read_votes(text: Option<&str>) -> Result<Vec<Vote>, Box<dyn Error>> {
+fn read_votes(text: Option<&str>) -> ScriptResult<Vec<Vote>> {
     let texts = text.into_iter().flat_map(|text| text.split(", "));
     let vote = |text: &str| {
         let (at, value) = text.split_once(' ').ok_or("a vote is written 3@1.2 noop")?;
         let (slot, ballot) = at.split_once('@').ok_or("a vote is written 3@1.2 noop")?;
-        let BallotArgument(ballot) = ballot.parse()?;
+        let ballot = read_ballot(ballot)?;
         Ok(Vote { slot: Index(slot.parse()?), ballot, value: read_value(value)? })
     };
     texts.map(vote).collect()

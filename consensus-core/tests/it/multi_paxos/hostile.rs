@@ -21,7 +21,7 @@ use rand_chacha::{
 };
 
 use super::MultiPaxos;
-use crate::{hostile::boundary_value, node::id};
+use crate::{hostile::boundary_value, runner::id};
 
 const ROUNDS: u64 = 1_600;
 const STEPS: u64 = 200;

@@ -1,28 +1,14 @@
 //! Formats values for traces: `3.2` is the ballot of round 3 that belongs to node 2, `4 put a 1` is
-//! a command in slot 4, and `4@3.2` is the value that was proposed there in that ballot.
+//! a command in slot 4, and `4@3.2` is the value that was proposed there in that ballot. A record
+//! begins with the letter of the role that wrote it.
 
 use consensus_core::{
-    Index, RoleId,
+    Index,
     colocated_roles::{Addressed, Entry},
-    multi_paxos::{ACCEPTOR, Ballot, LEARNER, Message, PROPOSER, Record, Value, Vote},
+    multi_paxos::{Message, Record, Value, Vote},
 };
 
-use crate::kv;
-
-/// Returns the letter of a role.
-pub(super) fn letter(seat: RoleId) -> char {
-    match seat {
-        PROPOSER => 'p',
-        ACCEPTOR => 'a',
-        LEARNER => 'l',
-        other => panic!("{other:?} is no seat of Multi-Paxos"),
-    }
-}
-
-/// Formats a ballot, or `none`.
-pub(super) fn ballot(ballot: Option<Ballot>) -> String {
-    ballot.map_or_else(|| "none".into(), |ballot| ballot.to_string())
-}
+use crate::{kv, paxos::trace::letter, runner::or_none};
 
 fn value(value: &Value) -> String {
     match value {
@@ -112,7 +98,7 @@ pub(super) fn record(Entry { seat, record, .. }: &Entry<Record>) -> String {
             format!("accepted {ballot} {} chosen={chosen}", values(*first, accepted))
         }
         Record::Forgotten { upto, promised, .. } => {
-            format!("forgotten up to {upto} promised={}", ballot(*promised))
+            format!("forgotten up to {upto} promised={}", or_none(*promised))
         }
         Record::Snapshot(cut) => format!("snapshot up to {}", cut.index),
     };

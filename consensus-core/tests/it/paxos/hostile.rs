@@ -12,7 +12,7 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::{hostile::boundary_value, node::id};
+use crate::{hostile::boundary_value, runner::id};
 
 const ROUNDS: u64 = 400;
 const STEPS: u64 = 150;

@@ -22,7 +22,7 @@ use consensus_core::{
     paxos::{ACCEPTOR, Ballot, Config, LEARNER, Message, PROPOSER, Role},
 };
 
-use crate::{bug, node::id};
+use crate::{bug, runner::id};
 
 const ACCEPTORS: u64 = 3;
 

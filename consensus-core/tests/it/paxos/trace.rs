@@ -4,24 +4,27 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Members, NodeId, RoleId,
-    paxos::{
-        ACCEPTOR, Ballot, Config, LEARNER, Message, PROPOSER, Proposal, Quorums, Record, Role,
-    },
+    Address, GroupId, RoleId,
+    mutants::Bug,
+    paxos::{ACCEPTOR, Config, LEARNER, Message, PROPOSER, Proposal, Record, Role},
 };
 
-use super::cluster::{Options, Tested};
-use crate::bug;
+use super::host::{DecisionProtocol, Options};
+use crate::runner::{or_none, verbs::BEAT};
 
-/// Formats a role of a node.
-pub(crate) fn role_label(node: NodeId, seat: RoleId) -> String {
-    let letter = match seat {
+/// Returns the letter of a role. All kinds of Paxos number their roles alike.
+pub(crate) fn letter(seat: RoleId) -> char {
+    match seat {
         PROPOSER => 'p',
         ACCEPTOR => 'a',
         LEARNER => 'l',
         other => panic!("{other:?} is no seat of Paxos"),
-    };
-    format!("{letter}{}", node.number())
+    }
+}
+
+/// Formats a role of a node.
+pub(super) fn role(role: Address) -> String {
+    format!("{}{}", letter(role.seat), role.node.number())
 }
 
 /// Formats a value.
@@ -39,27 +42,23 @@ pub(super) fn accepted(accepted: Option<&Proposal>) -> String {
     accepted.map_or_else(|| "none".into(), proposal)
 }
 
-/// Formats a ballot, or `none`.
-pub(crate) fn ballot(ballot: Option<Ballot>) -> String {
-    ballot.map_or_else(|| "none".into(), |ballot| ballot.to_string())
-}
-
-impl Tested for Role {
-    type Settings = Config;
-
-    fn settings(node: NodeId, acceptors: &Members, options: &Options) -> Config {
-        let mut builder = Config::builder(node, GroupId::named("test"), acceptors.clone())
-            .learners(options.learners())
-            .retry(options.retry)
-            .seed(node.number());
-        if let Some((prepare, accept)) = options.quorums {
-            let quorums = Quorums::new(acceptors, prepare, accept);
-            builder = builder.quorums(quorums.expect("a script names quorums that meet"));
+impl DecisionProtocol for Role {
+    fn configure(role: Address, options: &Options) -> (Config, RoleId) {
+        let acceptors = &options.acceptors;
+        let mut builder = Config::builder(role.node, GroupId::named("test"), acceptors.clone())
+            .learners(options.learners.clone())
+            .retry(BEAT)
+            .seed(role.node.number());
+        if let Some(quorums) = options.quorums {
+            builder = builder.quorums(quorums);
         }
-        bug::paxos(builder).build().expect("test configurations are valid")
+        if let Some(Bug::Paxos(mutant)) = options.bug {
+            builder = builder.mutant(mutant);
+        }
+        (builder.build().expect("test configurations are valid"), role.seat)
     }
 
-    fn message(message: &Message) -> String {
+    fn format_message(message: &Message) -> String {
         match message {
             Message::Prepare { ballot } => format!("Prepare {ballot}"),
             Message::Promise { ballot, accepted: found } => {
@@ -73,7 +72,7 @@ impl Tested for Role {
         }
     }
 
-    fn record(record: &Record) -> String {
+    fn format_record(record: &Record) -> String {
         match record {
             Record::Round(round) => format!("round {}", round.0),
             Record::Promised(ballot) => format!("promised {ballot}"),
@@ -82,7 +81,7 @@ impl Tested for Role {
         }
     }
 
-    fn describe(&self) -> String {
+    fn format_state(&self) -> String {
         match self {
             Self::Proposer(proposer) => {
                 let (phase, at) = proposer.phase();
@@ -91,7 +90,7 @@ impl Tested for Role {
             }
             Self::Acceptor(acceptor) => format!(
                 "promised={} accepted={}",
-                ballot(acceptor.promised()),
+                or_none(acceptor.promised()),
                 accepted(acceptor.accepted())
             ),
             Self::Learner(learner) => format!("chosen={}", accepted(learner.chosen())),

@@ -14,7 +14,7 @@ use consensus_core::{
     },
 };
 
-use crate::node::id;
+use crate::runner::id;
 
 fn acceptors(count: u64) -> Members {
     Members::new((1..=count).map(id)).expect("there are some")

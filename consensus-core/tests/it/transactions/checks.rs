@@ -14,7 +14,7 @@ use consensus_core::{
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::harness::{Account, Command, EXPIRES, Group, ID, NOON, commit, deposit, query};
-use crate::{kv, node::id};
+use crate::{kv, runner::id};
 
 fn entry(command: TransactionCommand) -> Bytes {
     let command = GroupCommand::Transaction(command).encoded().into();

@@ -2,20 +2,19 @@
 //! term 2.
 
 use consensus_core::{
-    Index, NodeId, SubmitError,
+    Index,
     raft::{AppendResult, Entry, Message, PRIORITY_DEFAULT, Payload, Record, SnapshotResult, Term},
-    replica::Reply,
 };
 
-use crate::kv::{self, Answer};
+use crate::{kv, runner::or_none};
 
 /// Formats a position in the log.
-pub(crate) fn position(index: Index, term: Term) -> String {
+pub(super) fn position(index: Index, term: Term) -> String {
     format!("{index}@{}", term.0)
 }
 
 /// Formats an entry's payload.
-pub(crate) fn payload(payload: &Payload) -> String {
+pub(super) fn payload(payload: &Payload) -> String {
     match payload {
         Payload::NoOp => "noop".into(),
         Payload::Command(envelope) => kv::describe(envelope),
@@ -33,7 +32,7 @@ fn entries(after: Index, entries: &[Entry]) -> String {
 }
 
 /// Formats a message.
-pub(crate) fn message(message: &Message) -> String {
+pub(super) fn message(message: &Message) -> String {
     let term = message.term().0;
     match message {
         Message::PreVote { last_index, last_term, .. } => {
@@ -99,10 +98,10 @@ pub(crate) fn message(message: &Message) -> String {
 }
 
 /// Formats a record.
-pub(crate) fn record(record: &Record) -> String {
+pub(super) fn record(record: &Record) -> String {
     match record {
         Record::Vote { term, voted_for } => {
-            format!("vote@{} for={}", term.0, node(*voted_for))
+            format!("vote@{} for={}", term.0, or_none(*voted_for))
         }
         Record::Append { after, entries: list } => {
             format!("append after={after} {}", entries(*after, list))
@@ -112,46 +111,4 @@ pub(crate) fn record(record: &Record) -> String {
             format!("snapshot {of}{}", if *replaces { " replaces the log" } else { "" })
         }
     }
-}
-
-/// Formats a node, or `none`.
-pub(crate) fn node(node: Option<NodeId>) -> String {
-    node.map_or_else(|| "none".into(), |node| node.to_string())
-}
-
-/// Formats the reply to a command.
-pub(crate) fn reply(reply: &Reply) -> String {
-    match reply {
-        Ok(reply) if reply.len() == 8 => "session".into(),
-        Ok(reply) => match kv::number(reply) {
-            Some(number) => number.to_string(),
-            None => "none".into(),
-        },
-        Err(rejection) => format!("{rejection:?}"),
-    }
-}
-
-/// Formats the answer to a query.
-pub(crate) fn answer(reply: &Reply) -> String {
-    match reply {
-        Ok(reply) => match rmp_serde::from_slice(reply).expect("an answer of the state machine") {
-            Answer::Value(Some(value)) => value.to_string(),
-            Answer::Value(None) => "none".into(),
-            Answer::History(keys) => keys.join(" "),
-        },
-        Err(rejection) => format!("{rejection:?}"),
-    }
-}
-
-/// Formats the reason for a refusal, and the outcome that the caller may assume.
-pub(crate) fn refusal(error: &SubmitError) -> String {
-    let why = match error {
-        SubmitError::NoState { leader } => format!("no state, leader={}", node(*leader)),
-        SubmitError::NotLeader { leader } => format!("not leader, leader={}", node(*leader)),
-        SubmitError::Busy { limit } => format!("busy, limit={limit}"),
-        SubmitError::StorageFull => "storage full".into(),
-        SubmitError::LeadershipLost => "leadership lost".into(),
-        _ => format!("{error}"),
-    };
-    format!("{why} ({:?})", error.outcome())
 }

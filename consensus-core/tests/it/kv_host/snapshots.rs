@@ -9,29 +9,29 @@ use consensus_core::{
     snapshot::{Cut, Draft, Order, Report, Saved, SnapshotId, Store},
 };
 
-use crate::{bug, kv::Kv};
+use crate::kv::Kv;
 
 /// The store for a node's snapshots, and the snapshots that are still to be written.
 #[derive(Debug)]
-pub(crate) struct SnapshotHost {
+pub(super) struct SnapshotHost {
     group: GroupId,
     chunk_bytes: usize,
     keep: usize,
     store: Store<MemoryDisk>,
-    pub(crate) taking: VecDeque<(Cut, Replica<Kv>)>,
+    pub(super) taking: VecDeque<(Cut, Replica<Kv>)>,
     /// Requests to remove old snapshots, each with the snapshots that are in use. They are executed
     /// late, after the next snapshot was written.
     prunes: VecDeque<Vec<SnapshotId>>,
     /// Reports for the replica.
-    pub(crate) reports: VecDeque<Report>,
+    pub(super) reports: VecDeque<Report>,
 }
 
 fn opened(disk: MemoryDisk, group: GroupId) -> Store<MemoryDisk> {
-    bug::store(Store::open(disk, group).expect("memory does not fail").0)
+    Store::open(disk, group).expect("memory does not fail").0
 }
 
 impl SnapshotHost {
-    pub(crate) fn new(group: GroupId, chunk_bytes: usize, keep: usize) -> Self {
+    pub(super) fn new(group: GroupId, chunk_bytes: usize, keep: usize) -> Self {
         let store = opened(MemoryDisk::new(), group);
         Self {
             group,
@@ -45,11 +45,11 @@ impl SnapshotHost {
     }
 
     /// Writes the oldest snapshot that was requested, if there is one.
-    pub(crate) fn save(&mut self) -> Option<Saved> {
+    pub(super) fn save(&mut self) -> Option<Saved> {
         let (cut, replica) = self.taking.pop_front()?;
         assert_eq!(replica.applied(), cut.index, "it is taken where it was asked for");
         let draft = Draft::begin(self.store.disk_mut(), self.group, cut, self.chunk_bytes);
-        let draft = bug::draft(draft.expect("memory does not fail"));
+        let draft = draft.expect("memory does not fail");
         let manifest = draft.save(&replica).expect("memory does not fail");
         let saved = Saved::from(&manifest);
         self.store.add(manifest);
@@ -60,13 +60,13 @@ impl SnapshotHost {
     }
 
     /// Restores a replica from a snapshot.
-    pub(crate) fn restore(&mut self, id: SnapshotId) -> Replica<Kv> {
+    pub(super) fn restore(&mut self, id: SnapshotId) -> Replica<Kv> {
         let mut reader = self.store.read(id).expect("it is there");
-        bug::replica(Replica::restore(self.group, &mut reader).expect("it is sound"))
+        Replica::restore(self.group, &mut reader).expect("it is sound")
     }
 
     /// Simulates a crash, which loses everything that is not durable.
-    pub(crate) fn crash(&mut self) {
+    pub(super) fn crash(&mut self) {
         self.store.disk_mut().crash();
         self.taking.clear();
         self.prunes.clear();
@@ -74,7 +74,7 @@ impl SnapshotHost {
     }
 
     /// Opens the store after a crash, and returns the snapshots that are not damaged.
-    pub(crate) fn open(&mut self) -> Vec<Saved> {
+    pub(super) fn open(&mut self) -> Vec<Saved> {
         let disk = std::mem::take(self.store.disk_mut());
         self.store = opened(disk, self.group);
         let whole: Vec<_> = self.store.manifests().map(Saved::from).collect();
@@ -91,7 +91,7 @@ impl SnapshotHost {
     }
 
     /// Changes a bit in the body of each snapshot.
-    pub(crate) fn damage(&mut self) {
+    pub(super) fn damage(&mut self) {
         let disk = self.store.disk_mut();
         for file in disk.list().expect("memory does not fail") {
             if file.ends_with(".snapshot") {
@@ -103,7 +103,7 @@ impl SnapshotHost {
     }
 
     /// Reads, stores or removes snapshots.
-    pub(crate) fn carry_out(&mut self, order: Order) {
+    pub(super) fn carry_out(&mut self, order: Order) {
         match order {
             Order::Fetch { to, snapshot, part } => {
                 let bytes = self.store.part(snapshot, part).ok();
