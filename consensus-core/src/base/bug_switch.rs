@@ -4,6 +4,15 @@
 //! A check that protects safety names the bug that it prevents, and asks whether that bug was put
 //! back. Without the feature the answer is a constant `false`, and nothing is stored.
 //!
+//! That is all that a bug may do among the correct code: switch off one term of a condition, or one
+//! step. A bug that computes or does something else is a function in the file `wrong.rs` of the
+//! same folder, and is called in one line of `mutant! { .. }`. A reader of the algorithm can skip
+//! these lines. Without the feature, neither they nor those files are compiled.
+//!
+//! A function in `wrong.rs` is usually named after its bug. Unless that bug was put back, it does
+//! nothing, and returns the correct value that it was given, `None` or `false`.
+//! `.ci/check-mutants` checks the form of both kinds.
+//!
 //! Each part has an enum of bugs in a file `mutant.rs`. These enums are public and exhaustive, so
 //! they cannot grow: a new bug goes in `node_mutant.rs`. `protocols/mutants.rs` lists all bugs.
 
@@ -47,6 +56,19 @@ impl<M: Copy + PartialEq> Bugs<M> {
     }
 }
 
+/// Compiles a statement that calls a function in `wrong.rs`.
+#[cfg(feature = "mutants")]
+macro_rules! mutant {
+    ($($statement:tt)*) => { $($statement)*; };
+}
+
+/// Drops the statement, since the feature `mutants` is off.
+#[cfg(not(feature = "mutants"))]
+macro_rules! mutant {
+    ($($statement:tt)*) => {};
+}
+pub(crate) use mutant;
+
 /// Creates an enum of bugs: each variant with its name, the script or test that shows it, and the
 /// rule that it breaks. `seldom` names those that a few thousand random runs do not show reliably.
 macro_rules! mutants {
@@ -59,7 +81,8 @@ macro_rules! mutants {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[cfg_attr(
             not(feature = "mutants"),
-            expect(unreachable_pub, reason = "it is public where it can be put back")
+            expect(unreachable_pub, reason = "it is public where it can be put back"),
+            allow(dead_code, reason = "only `wrong.rs` asks for some bugs")
         )]
         $(#[$attribute])*
         pub enum Mutant {

@@ -246,14 +246,8 @@ impl<W> Call<W> {
         self.sent == 0 && GroupCommand::is_transaction(&self.command())
     }
 
-    /// Returns the error for the caller at the deadline. `denied` reports the command as not
-    /// applied in any case.
-    pub(super) fn deadline_error(
-        &self,
-        now: Time,
-        leader: Option<NodeId>,
-        denied: bool,
-    ) -> CallError {
+    /// Returns the error for the caller at the deadline.
+    pub(super) fn deadline_error(&self, now: Time, leader: Option<NodeId>) -> CallError {
         // An attempt that still waits for the lock may yet take effect, unless it only reads.
         if self.is_locked && (self.open.is_empty() || self.is_query()) {
             return CallError::Locked;
@@ -270,7 +264,7 @@ impl<W> Call<W> {
                 CallError::Deadline { outcome: Outcome::NotApplied, leader }
             }
             Some(Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_)) | None => {
-                let harmless = denied || self.open.is_empty();
+                let harmless = self.open.is_empty();
                 let outcome = if harmless { Outcome::NotApplied } else { Outcome::Unknown };
                 CallError::Deadline { outcome, leader }
             }

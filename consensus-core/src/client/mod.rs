@@ -23,6 +23,8 @@ mod routing;
 mod sending;
 mod unanswered;
 mod wire;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::time::Duration;
 
@@ -49,7 +51,7 @@ pub use wire::{Answered, Attempted, Failure, Request, Response};
 pub use self::RetryTimes as Patience;
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         time::{Time, WallTime},
     },
     contract::{
@@ -536,8 +538,8 @@ impl<W> Client<W> {
 
     fn expire(&mut self, now: Time, id: CallId, out: &mut Vec<ClientEffect<W>>) {
         let Some(call) = self.calls.get(id) else { return };
-        let denies = self.bugs.has(Mutant::DeadlineDeniesOpenAttempt);
-        let error = call.deadline_error(now, self.leader(), denies);
+        let error = call.deadline_error(now, self.leader());
+        mutant! { let error = wrong::deadline_denies_open_attempt(self.bugs, error) }
         self.finish(id, Err(error), out);
     }
 

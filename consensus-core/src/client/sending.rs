@@ -4,9 +4,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{ATTEMPTS_MAX, Admin, Ask, CallId, Client, ClientEffect, Mutant, Session, call::Call};
+#[cfg(feature = "mutants")]
+use super::wrong;
+use super::{ATTEMPTS_MAX, Admin, Ask, CallId, Client, ClientEffect, Session, call::Call};
 use crate::{
-    base::time::{Time, WallTime},
+    base::{
+        bug_switch::mutant,
+        time::{Time, WallTime},
+    },
     contract::membership::voters::NodeId,
     state::replica::SESSION_WINDOW,
 };
@@ -90,12 +95,7 @@ impl<W> Client<W> {
         if call.sent >= ATTEMPTS_MAX {
             return self.on_attempts_exhausted(id);
         }
-        if self.bugs.has(Mutant::RetryUnderNewNumber)
-            && let Some((_, number)) = call.identity
-        {
-            self.unanswered.remove(number);
-            call.take_out_of_envelope();
-        }
+        mutant! { wrong::retry_under_new_number(self.bugs, call, &mut self.unanswered) }
         if call.envelope.is_some() {
             return SendDecision::Send(Dispatch { to, envelope: None });
         }

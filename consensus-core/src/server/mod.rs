@@ -36,6 +36,8 @@ mod stamps;
 mod stopped;
 pub(crate) mod tickets;
 mod timers;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{mem, time::Duration, vec::IntoIter};
 

@@ -8,13 +8,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Effect, Effects, Event, Now, Server, State,
     byzantine::is_signed,
     tickets::{Requester, own_attempt},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -103,7 +105,7 @@ impl<C, R> Server<C, R> {
         at: Index,
         out: &mut Effects<C, R>,
     ) {
-        let at = if self.has_bug(Mutant::ReadBeforeApplied) { Index::ZERO } else { at };
+        mutant! { let at = wrong::read_before_applied(self.replica.bugs(), at) }
         self.reads.wait(at, ticket);
         self.serve_reads(now, out);
     }

@@ -14,12 +14,17 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Command, Mutant,
     votes::{self, Votes},
 };
 use crate::{
-    base::{bug_switch::Bugs, msgpack::read_value},
+    base::{
+        bug_switch::{Bugs, mutant},
+        msgpack::read_value,
+    },
     contract::membership::voters::{Members, NodeId},
     protocols::single_decree::fast_paxos::{Kind, Quorums},
     state::transaction::TransactionId,
@@ -178,7 +183,9 @@ impl Acceptors {
             let fast_quorum = Quorums::usual(&self.members).accept(Kind::Fast);
             outside = outside.max(2 * (acceptors - fast_quorum));
         }
-        if bugs.has(Mutant::TooFewSealed) { outside } else { outside + 1 }
+        let needed = outside + 1;
+        mutant! { let needed = wrong::too_few_sealed(bugs, needed) }
+        needed
     }
 
     /// Ends the present set, and makes `next` the acceptors of a new one. Each value that the
@@ -188,11 +195,10 @@ impl Acceptors {
         let mut decisions = Vec::new();
         let mut commits = Vec::new();
         for (_, votes) in mem::take(&mut self.reports) {
-            decisions.extend(votes.decisions);
+            if !bugs.has(Mutant::OpenVotesDropped) {
+                decisions.extend(votes.decisions);
+            }
             commits.extend(votes.commits);
-        }
-        if bugs.has(Mutant::OpenVotesDropped) {
-            decisions.clear();
         }
         for (name, value) in votes::pick_values(decisions) {
             self.values.entry(name).or_insert(value);

@@ -18,6 +18,8 @@ mod founding;
 mod members;
 mod mutant;
 mod votes;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +35,10 @@ pub use votes::{CommitVote, DecisionVote, Rank, Votes, Voting, pick_values};
 
 use super::regions::{self, RegionMap};
 use crate::{
-    base::{bug_switch::Bugs, interface::Interface},
+    base::{
+        bug_switch::{Bugs, mutant},
+        interface::Interface,
+    },
     contract::{
         membership::{
             Membership, Parts,
@@ -248,9 +253,7 @@ impl Directory {
             if self.regions.regions.contains_key(&group) {
                 continue;
             }
-            if self.bugs.has(Mutant::OriginReplaced) {
-                self.groups.remove(&group);
-            }
+            mutant! { wrong::origin_replaced(self, group) }
             let members =
                 if has_witnesses { self.members.clone() } else { without_witnesses(&self.members) };
             self.groups.entry(group).or_insert(Origin::Members(members));

@@ -4,8 +4,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Mutant;
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::{bug_switch::Bugs, sorted},
+    base::{
+        bug_switch::{Bugs, mutant},
+        sorted,
+    },
     contract::membership::voters::NodeId,
     protocols::{
         decisions::Decides,
@@ -115,13 +120,14 @@ pub fn pick_values(mut votes: Vec<DecisionVote>) -> Vec<(String, Bytes)> {
 /// Returns the transactions that are committed when a set of acceptors is replaced: those in which
 /// the latest vote of each participant is `Prepared`. The old set may already have committed them.
 /// All others count as aborted. `bugs` matters only in tests.
+#[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
 pub(super) fn pick_committed(mut votes: Vec<CommitVote>, bugs: Bugs<Mutant>) -> Vec<TransactionId> {
     // The order is by transaction, participant and rank, so a participant's latest vote is last.
     sorted::sort(&mut votes);
-    let is_prepared = |votes: &[CommitVote]| match votes.last().and_then(|vote| vote.accepted) {
-        Some((rank, _)) if !rank.is_chosen() && bugs.has(Mutant::OpenCommitsAborted) => false,
-        Some((_, is_prepared)) => is_prepared,
-        None => bugs.has(Mutant::MissingVoteCommits),
+    let is_prepared = |votes: &[CommitVote]| {
+        let latest = votes.last().and_then(|vote| vote.accepted);
+        mutant! { if let Some(verdict) = wrong::is_prepared(bugs, latest) { return verdict } }
+        latest.is_some_and(|(_, is_prepared)| is_prepared)
     };
     let mut committed = Vec::new();
     for transaction in votes.chunk_by(|vote, next| vote.id == next.id) {

@@ -1,11 +1,14 @@
 //! How a replica votes on the instances of all owners.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     instance::{Ballot, Batch, Footprint, Id, Phase, Rank, Value, Vector, Vote},
     message::{Body, Fact, Reply, Request},
     mutant::Mutant,
     state::{Out, State},
 };
+use crate::base::bug_switch::mutant;
 
 impl State {
     /// Answers the coordinator of a ballot. If the instance is committed here, it gets the commit,
@@ -77,10 +80,7 @@ impl State {
                 Reply::Accept
             }
             Request::Recover => {
-                if self.has_bug(Mutant::RecoveryOf2013) && matches!(vote.phase, Phase::Accepted(_))
-                {
-                    vote.phase = Phase::Accepted(former.ballot);
-                }
+                mutant! { wrong::recovery_of_2013(self, &mut vote, former.ballot) }
                 Reply::Recover(vote, self.instances.batch(id).cloned())
             }
             Request::Validate(value) => {
@@ -97,12 +97,11 @@ impl State {
 
     /// Returns the instances that may interfere with a footprint. Any dropped one may.
     pub(super) fn interfering(&self, footprint: Footprint) -> Vector {
-        let kept = self.instances.interfering(footprint);
-        if self.has_bug(Mutant::DroppedInstancesIndependent) {
-            kept
-        } else {
-            kept.union(self.instances.floor)
+        let mut interfering = self.instances.interfering(footprint);
+        if !self.has_bug(Mutant::DroppedInstancesIndependent) {
+            interfering = interfering.union(self.instances.floor);
         }
+        interfering
     }
 
     /// Finds the rivals of `id`: the instances that interfere with its `value`, where neither

@@ -4,15 +4,17 @@
 //! snapshot (`epochs.rs`). So the node that takes the request first runs a *trial*: it asks all
 //! voters to save a snapshot while the group still serves.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     VOTERS_MAX,
     instance::{Id, Rank},
     message::Body,
-    mutant::Mutant,
     state::{Out, State},
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
     },
@@ -44,7 +46,7 @@ pub(super) struct OwnChange {
 }
 
 #[derive(Clone, Debug, Hash)]
-enum Stage {
+pub(super) enum Stage {
     /// For each voter that has answered, `has_saved` says whether its snapshot has succeeded.
     Trial {
         has_saved: SortedMap<Rank, bool>,
@@ -104,11 +106,8 @@ impl State {
         }
         let next_members = members_after(change, present)?;
         self.check_majority(&next_members)?;
-        let stage = if self.has_bug(Mutant::StopWithoutTrial) {
-            Stage::Approved
-        } else {
-            Stage::Trial { has_saved: SortedMap::new(), ask_at: self.now }
-        };
+        let stage = Stage::Trial { has_saved: SortedMap::new(), ask_at: self.now };
+        mutant! { let stage = wrong::stop_without_trial(self, stage) }
         self.changes.own = Some(OwnChange { next_members, stage });
         Ok(ChangeProgress::UnderWay)
     }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     instance::{Ballot, Id, Rank, Value, Vector, Vote},
     message::{Body, Reply, Request},
@@ -9,7 +11,9 @@ use super::{
     recovery::Validation,
     state::{Out, State},
 };
-use crate::base::{patience::heartbeats_to_carry, sorted::SortedMap, time::Time};
+use crate::base::{
+    bug_switch::mutant, patience::heartbeats_to_carry, sorted::SortedMap, time::Time,
+};
 
 /// How many heartbeat intervals a repeat waits at most for requests that may be queued on a link.
 const EXTRA_INTERVALS_MAX: u32 = 15;
@@ -174,11 +178,8 @@ impl State {
         }
         let is_unchanged =
             dependencies == proposal.dependencies || self.has_bug(Mutant::FastWithNewDependencies);
-        let fast_quorum = if self.has_bug(Mutant::FastQuorumIsMajority) {
-            self.config.quorum()
-        } else {
-            usize::from(self.config.count()) - self.config.spared()
-        };
+        let fast_quorum = usize::from(self.config.count()) - self.config.spared();
+        mutant! { let fast_quorum = wrong::fast_quorum_is_majority(self, fast_quorum) }
         let value = Value { dependencies, batch: proposal.batch.clone() };
         if is_unchanged && attempt.replies.len() >= fast_quorum {
             self.fast_commits += 1;
@@ -206,12 +207,9 @@ impl State {
         self.write_commit(id, dependencies, None, out);
         // The commands are left out, since the requests of this ballot have carried them.
         self.broadcast(&Body::Commit(id, dependencies, None), out);
-        if self.has_bug(Mutant::CommitNotDurable) {
-            self.pass_to_executor(id);
-        } else {
-            // `on_persisted` passes it to the executor when this record is durable.
-            self.deciding.push_back((self.persisting, id));
-        }
+        mutant! { if wrong::commit_not_durable(self, id) { return } }
+        // `on_persisted` passes it to the executor when this record is durable.
+        self.deciding.push_back((self.persisting, id));
     }
 
     /// Repeats each request that is overdue, to the peers that are up and have not replied,

@@ -18,6 +18,8 @@ use std::mem;
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     VOTERS_MAX,
     instance::Rank,
@@ -27,6 +29,7 @@ use super::{
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
     },
@@ -145,7 +148,8 @@ impl State {
     fn switch_if_sealed(&mut self, out: &mut Out) {
         let Some(next_members) = &self.next_members else { return };
         let sealed = self.epoch_progress.sealed.len() + usize::from(self.has_sealed());
-        let needed = if self.has_bug(Mutant::SealOfOne) { 1 } else { self.config.quorum() };
+        let needed = self.config.quorum();
+        mutant! { let needed = wrong::seal_of_one(self, needed) }
         if sealed >= needed {
             let members = self.config.members().next_toward(next_members);
             let number = self.config.epoch.number + 1;

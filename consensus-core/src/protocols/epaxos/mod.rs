@@ -48,6 +48,8 @@ mod recovery;
 mod snapshots;
 mod state;
 pub(crate) mod stored_log;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::hash::{Hash, Hasher};
 

@@ -1,5 +1,7 @@
 //! Heartbeats: which peers are up, what they have committed, and where calls go.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     instance::{Rank, Vector},
     message::{Body, Heartbeat},
@@ -7,7 +9,7 @@ use super::{
     state::{Out, State},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Effect, Token},
@@ -188,8 +190,8 @@ impl State {
             peers.unsynced =
                 Some(UnsyncedCommits { token: self.persisting, committed, since: self.now });
         }
-        let needed =
-            if self.has_bug(Mutant::DroppedWithoutQuorum) { 1 } else { self.config.quorum() };
+        let needed = self.config.quorum();
+        mutant! { let needed = wrong::dropped_without_quorum(self, needed) }
         self.peers.settled = self.peers.settled.union(self.committed_on(needed));
     }
 

@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     EPaxos,
     instance::{Footprint, Rank, Vector},
     message::Body,
-    mutant::Mutant,
     state::{Out, State},
 };
 use crate::{
-    base::{sorted::SortedSet, time::Time},
+    base::{bug_switch::mutant, sorted::SortedSet, time::Time},
     contract::{
         error::SubmitError,
         membership::voters::NodeId,
@@ -144,7 +145,8 @@ impl State {
     /// Counts an answer, which has the interfering instances for each group of the request. With a
     /// quorum of answers, the reads begin to wait for the execution of those instances.
     pub(super) fn on_read_reply(&mut self, from: Rank, number: u64, vectors: &[Vector]) {
-        let needed = self.config.quorum() - usize::from(self.has_bug(Mutant::ReadWithoutQuorum));
+        let needed = self.config.quorum();
+        mutant! { let needed = wrong::read_without_quorum(self, needed) }
         let Some(request) = self.reads.asking.get_mut(&number) else { return };
         if request.groups.len() != vectors.len() {
             return;

@@ -4,6 +4,8 @@
 //! keeps the commands if that is possible, and otherwise commits a Nop. Before it keeps them, it
 //! validates that each interfering instance is ordered with them.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     coordinator::Attempt,
     instance::{Ballot, Batch, Id, Phase, Rank, Value, Vote},
@@ -11,6 +13,7 @@ use super::{
     mutant::Mutant,
     state::{Out, State},
 };
+use crate::base::bug_switch::mutant;
 
 /// How many timeouts a node leaves to a recovery without news before it begins another.
 const PATIENCE: u32 = 3;
@@ -87,9 +90,9 @@ impl State {
         });
         // Phases are ordered so that the value accepted in the highest ballot is the greatest.
         if let Some((latest, batch)) = votes.clone().max_by_key(|(vote, _)| vote.phase) {
-            let is_accepted =
-                latest.phase > Phase::PreAccepted && !self.has_bug(Mutant::AcceptedValueIgnored);
-            if is_accepted || self.has_bug(Mutant::RecoveryOf2013) {
+            let is_accepted = latest.phase > Phase::PreAccepted;
+            mutant! { let is_accepted = wrong::counts_as_accepted(self, is_accepted) }
+            if is_accepted {
                 self.ask_to_accept(id, attempt.ballot, latest.value(batch), out);
                 return;
             }
@@ -104,7 +107,8 @@ impl State {
             quorum: attempt.replies.keys().copied().collect(),
             votes: fast_votes.clone().count(),
         };
-        let votes_needed = self.votes_min() + usize::from(self.has_bug(Mutant::FastVotesMissed));
+        let votes_needed = self.votes_min();
+        mutant! { let votes_needed = wrong::fast_votes_missed(self, votes_needed) }
         // An owner that had taken the fast path would have answered with its commit, not a vote.
         let may_be_fast =
             validation.votes >= votes_needed && !validation.quorum.contains(&id.owner);
@@ -151,7 +155,7 @@ impl State {
                 has_open_rival |= self.instances.vote(*rival).phase != Phase::Committed;
             }
         }
-        is_invalid |= has_open_rival && self.has_bug(Mutant::OpenInstanceInvalidates);
+        mutant! { is_invalid |= wrong::open_instance_invalidates(self, has_open_rival) }
         if is_invalid {
             self.ask_to_accept(id, attempt.ballot, None, out);
         } else if !has_open_rival || self.has_bug(Mutant::OpenInstanceIgnored) {

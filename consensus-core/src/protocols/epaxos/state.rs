@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, error::Error, time::Duration};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Control, EPaxos, Message, Record, VOTERS_MAX,
     catching_up::CatchUp,
@@ -18,7 +20,10 @@ use super::{
     snapshots::Snapshots,
 };
 use crate::{
-    base::{bug_switch::Bugs, time::Time},
+    base::{
+        bug_switch::{Bugs, mutant},
+        time::Time,
+    },
     contract::{
         error::{RecoverError, SubmitError},
         log::{Decided, Index},
@@ -455,10 +460,8 @@ impl State {
         self.next_members = base.next_members.clone();
         self.instances.highest = self.instances.highest.union(self.executed.highest());
 
-        // This mutant is meant to begin at a restart, so an empty journal turns it off.
-        let is_bug_dormant =
-            self.has_bug(Mutant::ComponentUnsorted) && self.durable == Token::default();
-        let bugs = if is_bug_dormant { Bugs::default() } else { self.config.bugs };
+        let bugs = self.config.bugs;
+        mutant! { let bugs = wrong::bugs_of_executor(self, bugs) }
         self.executor = Executor::new(self.executed.clone(), bugs);
 
         // Own commits that are not durable yet are skipped. `on_persisted` passes them on later.
@@ -489,9 +492,7 @@ impl State {
             Some(dependencies) => self.executor.commit(id, dependencies),
             // Replicas learn of a Nop at different points, so it gets no index.
             None => {
-                if self.has_bug(Mutant::NopNumbered) {
-                    self.index.0 += 1;
-                }
+                mutant! { wrong::nop_numbered(self) }
                 self.executor.remove(id);
                 self.executed.insert(id);
                 self.propose_again(id);
@@ -549,9 +550,10 @@ impl State {
             self.barrier = LastBarrier { id: Some(id), index: self.index };
         }
         // Of two stops in one component, the first counts. It is the same one on all replicas.
-        let overrides = self.has_bug(Mutant::OwnStopWins) && id.owner == self.config.me;
+        let may_stop = self.next_members.is_none();
+        mutant! { let may_stop = may_stop || wrong::own_stop_wins(self, id) }
         if let Some(next_members) = &batch.next_members
-            && (self.next_members.is_none() || overrides)
+            && may_stop
             && Epoch::can_run_with(next_members)
         {
             self.next_members = Some(next_members.clone());

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     completeness::Claim,
     host::Effect,
@@ -18,7 +20,10 @@ use super::{
     store::{Branch, Subtree},
 };
 use crate::{
-    base::{bug_switch::Bugs, time::Time},
+    base::{
+        bug_switch::{Bugs, mutant},
+        time::Time,
+    },
     contract::membership::voters::NodeId,
     state::dot::Writer,
 };
@@ -143,11 +148,7 @@ impl Replica {
         claim: Option<Claim>,
         out: &mut Vec<Effect>,
     ) {
-        if self.config.bugs.has(Mutant::ClaimCountsBeforePull)
-            && let Some(claim) = &claim
-        {
-            self.add_complete(claim.complete.clone());
-        }
+        mutant! { wrong::claim_counts_before_pull(self, claim.as_ref()) }
         let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.awaits(id)) else { return };
         if pull.source.is_none() {
             // The claim in the peer's first answer counts when the pull ends.

@@ -3,11 +3,12 @@
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
-    hints::KEYS_PER_RECORD, host::Effect, journal::Fact, mutant::Mutant, replica::Replica,
-    store::Position,
+    hints::KEYS_PER_RECORD, host::Effect, journal::Fact, replica::Replica, store::Position,
 };
-use crate::contract::process::Token;
+use crate::{base::bug_switch::mutant, contract::process::Token};
 
 /// One tick writes about this many bytes.
 const BYTES_PER_TICK: usize = 1 << 20;
@@ -68,9 +69,7 @@ impl Replica {
         for fact in facts {
             self.journal.persist(fact, out);
         }
-        if self.config.bugs.has(Mutant::CompactedBeforeRewritten) {
-            out.push(Effect::Compact(first));
-        }
+        mutant! { wrong::compacted_before_rewritten(self, first, out) }
         self.checkpoint.phase = Phase::Writing { first, after: None };
     }
 

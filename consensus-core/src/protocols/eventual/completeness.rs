@@ -18,8 +18,13 @@ use std::mem;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{host::Effect, journal::Fact, mutant::Mutant, replica::Replica};
-use crate::state::dot::{Context, Dot, Writer};
+use crate::{
+    base::bug_switch::mutant,
+    state::dot::{Context, Dot, Writer},
+};
 
 /// The version of the framework from which replicas tell each other how complete they are.
 pub(crate) const COMPLETENESS_FROM: u32 = 7;
@@ -42,7 +47,7 @@ pub(super) struct Completeness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct DotRange {
     writer: Writer,
-    after: u64,
+    pub(super) after: u64,
     last: u64,
 }
 
@@ -100,10 +105,8 @@ impl Replica {
     /// Counts the range of a batch whose records have all been merged.
     ///
     /// The range follows them into the journal. After a power loss, its writer may not come back.
-    pub(super) fn add_complete_range(&mut self, mut range: DotRange, out: &mut Vec<Effect>) {
-        if self.config.bugs.has(Mutant::RangeAcrossGap) {
-            range.after = 0;
-        }
+    pub(super) fn add_complete_range(&mut self, range: DotRange, out: &mut Vec<Effect>) {
+        mutant! { let range = wrong::range_across_gap(self, range) }
         if range.last <= self.complete.dots.vector.get(&range.writer) {
             return;
         }
@@ -155,9 +158,7 @@ impl Replica {
         complete.behind_gaps.extend(ranges);
         // The previous process has journaled its own changes in their order.
         complete.dots.vector.raise(process, self.seen.get(&process));
-        if self.config.bugs.has(Mutant::JournalAssumedComplete) {
-            complete.dots.vector.merge(&self.seen);
-        }
+        mutant! { wrong::journal_assumed_complete(self, &mut complete) }
         self.add_complete(complete);
         // From now on, later changes of that process may come from peers, in any order. So the
         // journal must name the new process before it takes any record.

@@ -14,12 +14,14 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     mutant::Mutant,
     record::{Item, Path, Record},
 };
 use crate::{
-    base::bug_switch::Bugs,
+    base::bug_switch::{Bugs, mutant},
     state::dot::{ClosedWriters, Context, Dot, VersionVector, Writer},
 };
 
@@ -245,9 +247,8 @@ impl Stability<'_> {
     }
 
     fn is_closed(&self, writer: Writer) -> bool {
-        let is_stable = self.stable.vector.get(&writer) > 0;
+        mutant! { if wrong::open_run_folded(self, writer) { return true } }
         self.has(Dot { writer, number: u64::MAX })
-            || is_stable && self.bugs.has(Mutant::OpenRunFolded)
     }
 }
 

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     call::{Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, Request},
     counting::Repeat,
@@ -16,7 +18,10 @@ use super::{
     store::{ATTEMPT, STATE, key_of},
 };
 use crate::{
-    base::{clocks::HybridTime, codec::to_compact, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{
+        bug_switch::mutant, clocks::HybridTime, codec::to_compact,
+        node_mutant::Mutant as NodeMutant, time::Time,
+    },
     contract::{log::Index, process::Ticket},
     state::{
         dot::{Dot, Writer},
@@ -268,9 +273,7 @@ impl Replica {
             }
             check_size(&before, &record, last.writer)?;
             self.check_room_for_merges(&call.key, &before, &record)?;
-            if command.is_none() && self.has_bug_in_outage(Mutant::DeleteLeavesNoMark) {
-                record = Record::default();
-            }
+            mutant! { wrong::delete_leaves_no_mark(self, command, &mut record) }
         }
         let context = record.context.clone();
         if dot.is_some() {

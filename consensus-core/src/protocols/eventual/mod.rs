@@ -70,6 +70,8 @@ mod versions;
 mod view;
 mod watching;
 mod writing;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use call::{
     Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, RemoteAnswer, Request,

@@ -8,18 +8,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     call::{Answered, Failure},
     execution::Call,
     host::Effect,
     listing::Basis,
     message::{Body, MESSAGE_BYTES, RequestId, WantedKey},
-    mutant::Mutant,
     replica::{Merged, Replica},
     store::digest,
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Ticket, Token},
@@ -102,14 +103,15 @@ impl Replica {
 
     /// Answers the calls of a read that are done, and asks the peers when that is due.
     fn review_read(&mut self, id: RequestId, mut read: Read, out: &mut Vec<Effect>) {
-        let spare = usize::from(self.config.bugs.has(Mutant::ReadQuorumTooSmall));
         for mut call in std::mem::take(&mut read.calls) {
             let complete = read.progress.iter().filter(|(_, (upto, _))| *upto >= read.keys.len());
             let peers = complete.map(|(peer, (_, is_counted))| (*peer, *is_counted));
             let own = (self.config.node, self.is_counted());
             let answered = self.count(call.request.level, peers.chain([own]));
             let needed = self.progress.view.needed(call.request.level);
-            if answered + spare >= needed {
+            let is_done = answered >= needed;
+            mutant! { let is_done = is_done || wrong::reads_from_too_few(self, answered, needed) }
+            if is_done {
                 call.has_read = true;
                 self.start(call, out);
             } else if self.now >= call.deadline {
@@ -152,9 +154,7 @@ impl Replica {
             // name changes to other keys. The context tells it that it lacks none for this key.
             let mut record = self.store.record(&key);
             self.add_complete_part(&mut record.context, &context);
-            if self.config.bugs.has(Mutant::FetchTrustsToken) {
-                record.context.merge(&context);
-            }
+            mutant! { wrong::fetch_trusts_token(self, &mut record, &context) }
             let record = record.encode();
             if digest(&key, &record) != theirs {
                 bytes += key.len() + record.len();

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     anti_entropy::Pull,
     call::{Answered, Failure},
@@ -28,6 +30,7 @@ use super::{
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         clocks::HybridClock,
         node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
@@ -38,7 +41,7 @@ use crate::{
         process::{Ticket, Token},
     },
     state::{
-        dot::{ClosedWriters, Context, Dot, VersionVector, Writer},
+        dot::{ClosedWriters, Context, Dot, VersionVector},
         index::Indexes,
         replica::SCOPED_KEYS_FROM,
     },
@@ -121,8 +124,8 @@ impl Replica {
     ) -> Self {
         let last = records.last().map(|(token, _)| *token).unwrap_or_default();
         let bytes = records.iter().map(|(_, record)| record.0.size()).sum();
-        let is_reused = config.bugs.has(Mutant::WriterReused);
-        let writer = if is_reused { Writer(config.node.number()) } else { config.writer };
+        let writer = config.writer;
+        mutant! { let writer = wrong::writer_reused(&config, writer) }
         let mut replica = Self {
             now,
             wall,
@@ -479,8 +482,8 @@ impl Replica {
 
     fn is_obsolete(&self, record: &Record) -> bool {
         let Stability { stable, closed, .. } = self.stability();
-        let is_early = self.has_bug_in_outage(Mutant::MarkDroppedEarly) && self.round.finished > 0;
-        record.items.is_empty() && (stable.includes(&record.context, closed) || is_early)
+        mutant! { if wrong::mark_dropped_early(self, record) { return true } }
+        record.items.is_empty() && stable.includes(&record.context, closed)
     }
 
     pub(super) fn persist_progress(&mut self, out: &mut Vec<Effect>) -> Token {

@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     call::Level,
     host::Effect,
@@ -14,7 +16,10 @@ use super::{
     view::{Members, View},
 };
 use crate::{
-    base::time::{Time, WallTime},
+    base::{
+        bug_switch::mutant,
+        time::{Time, WallTime},
+    },
     contract::membership::voters::NodeId,
     state::dot::{Context, VersionVector, Writer},
 };
@@ -182,9 +187,9 @@ impl Replica {
     /// that counted.
     fn start_counting_if_copied(&mut self, out: &mut Vec<Effect>) {
         let PulledVoters { others, pulled, counted } = self.pulled_voters();
-        let is_hasty = self.config.bugs.has(Mutant::CopiedFromOne) && pulled > 0;
         let is_voter = self.progress.view.voters.contains_key(&self.config.node);
-        let has_copied = 2 * counted > others || pulled == others || is_hasty;
+        let has_copied = 2 * counted > others || pulled == others;
+        mutant! { let has_copied = has_copied || wrong::copied_from_one(self, pulled) }
         if is_voter && !self.is_counted() && has_copied {
             self.progress.copied_in = self.progress.view.number;
             self.view_token = self.persist_progress(out);
@@ -222,7 +227,8 @@ impl Replica {
     /// Returns whether so many replicas are enough for a round.
     fn are_enough(&self, replicas: usize) -> bool {
         let all = self.progress.view.replicas().count();
-        replicas >= all || self.config.bugs.has(Mutant::RoundEndsWithMajority) && 2 * replicas > all
+        mutant! { if wrong::round_ends_with_majority(self, replicas, all) { return true } }
+        replicas >= all
     }
 
     fn report(&self) -> Report {

@@ -5,6 +5,8 @@ use std::{ops::Bound, time::Duration};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     counting,
     host::Effect,
@@ -13,7 +15,7 @@ use super::{
     store::{ATTEMPT, Position},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, time::Time},
     contract::process::Token,
 };
 
@@ -92,9 +94,7 @@ impl Replica {
     /// One replica expires the keys for all, and its own setting may be too short by mistake. It has
     /// the reports of a majority by then, since it needs their clocks.
     fn longest_key_lifetime(&self) -> Duration {
-        if self.config.node_bugs.has(NodeMutant::OwnKeyLifetimeUsed) {
-            return self.config.key_lifetime;
-        }
+        mutant! { if let Some(own) = wrong::own_key_lifetime_used(&self.config) { return own } }
         let reports = self.peers.values().filter_map(|peer| peer.report.as_ref());
         let lifetimes = reports.filter_map(|(report, ..)| report.key_lifetime);
         lifetimes.fold(self.config.key_lifetime, Duration::max)

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     call::{Answered, Failure, Level},
     completeness::DotRange,
@@ -17,7 +19,7 @@ use super::{
     replica::{Merged, Replica},
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Ticket, Token},
@@ -51,7 +53,7 @@ pub(super) struct Batch {
     /// The peers that were sent the batch, and have not answered.
     pub(super) missing: BTreeSet<NodeId>,
     /// The peers that have it on disk, each with whether it counted then.
-    stored: SortedMap<NodeId, bool>,
+    pub(super) stored: SortedMap<NodeId, bool>,
     retry_at: Time,
     /// Whether the keys come from hints.
     pub(super) is_hinted: bool,
@@ -109,10 +111,9 @@ impl Replica {
             let is_suspected = self.suspected.contains(&peer);
             if is_suspected {
                 self.add_hints(peer, &batch.keys, out);
+                mutant! { if wrong::hint_counts_as_replica(self, &mut batch, peer) { continue } }
             }
-            if is_suspected && self.config.bugs.has(Mutant::HintCountsAsReplica) {
-                batch.stored.insert(peer, true);
-            } else if !is_suspected || needs_peers {
+            if !is_suspected || needs_peers {
                 batch.missing.insert(peer);
             }
         }
@@ -153,8 +154,8 @@ impl Replica {
             return;
         }
         // A record that changed nothing may have come before, and still be on its way to the disk.
-        let is_early = self.config.bugs.has(Mutant::StoreAnsweredBeforeDurable);
-        let after = if is_early { self.journal.durable } else { self.journal.latest() };
+        let after = self.journal.latest();
+        mutant! { let after = wrong::store_answered_before_durable(self, after) }
         self.send_after(after, from, Body::StoreReply { id }, out);
     }
 
@@ -213,10 +214,10 @@ impl Replica {
                 self.answer(waiter.ticket, Ok(waiter.answered), out);
             } else if self.now < waiter.deadline {
                 batch.waiters.push(waiter);
-            } else if bugs.has(Mutant::TooFewMeansNotApplied) {
-                self.answer(waiter.ticket, Err(Failure::NoReplica), out);
             } else {
-                self.answer(waiter.ticket, Err(Failure::TooFewStored { stored, needed }), out);
+                let failure = Failure::TooFewStored { stored, needed };
+                mutant! { let failure = wrong::too_few_means_not_applied(self, failure) }
+                self.answer(waiter.ticket, Err(failure), out);
             }
         }
         if !batch.waiters.is_empty() || !batch.missing.is_empty() {

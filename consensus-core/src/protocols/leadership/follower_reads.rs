@@ -11,9 +11,11 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-use super::freshness::{ReadBug, ReadState};
+use super::freshness::ReadState;
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -86,9 +88,7 @@ impl FollowerReads {
             && now >= request.repeat_at
         {
             request.repeat_at = now + settings.repeat_after;
-            if state.has_read_bug(ReadBug::JoinsRepeatedRequest) {
-                request.reads.append(&mut self.waiting);
-            }
+            mutant! { wrong::joins_repeated_request(state, &mut request.reads, &mut self.waiting) }
             state.send_read_index(request.id, request.lease, out);
         }
     }
@@ -105,19 +105,19 @@ impl FollowerReads {
     ) {
         // The answer may be a duplicate, or belong to a request that was given up.
         let Some(place) = self.requests.iter().position(|request| request.id == id) else { return };
-        let covers_later = state.has_read_bug(ReadBug::LaterRequestConfirmed);
-        let covered = if covers_later { self.requests.len() } else { place + 1 };
+        let covered = place + 1;
+        mutant! { let covered = wrong::confirms_later(state, covered, self.requests.len()) }
 
         let is_from_lease = self.requests.get(place).is_some_and(|answered| answered.lease);
-        let at = state.read_at(index);
-        for request in self.requests.drain(..covered) {
-            for read in request.reads {
-                out.push(Effect::ReadReady { ticket: read.ticket, at });
+        for Request { reads, asked_at, .. } in self.requests.drain(..covered) {
+            for read in reads {
+                mutant! { let index = wrong::index_to_see(state, index) }
+                out.push(Effect::ReadReady { ticket: read.ticket, at: index });
             }
             // An index that a lease confirmed proves nothing for reads that must not depend on one.
             if !is_from_lease {
-                let late = state.has_read_bug(ReadBug::TimedAtReply);
-                state.confirm(if late { now } else { request.asked_at }, index);
+                mutant! { let asked_at = wrong::timed_at_reply(state, asked_at, now) }
+                state.confirm(asked_at, index);
             }
         }
         self.send_request(state, now, out);
@@ -136,11 +136,9 @@ impl FollowerReads {
         let id = state.next_read_id();
         let reads = std::mem::take(&mut self.waiting);
         let earlier = self.requests.iter().flat_map(|request| &request.reads);
-        let mut levels = reads.iter().chain(earlier).map(|read| read.level);
-        let lease = match state.has_read_bug(ReadBug::LeaseMixed) {
-            true => levels.any(|level| level == ReadLevel::Lease),
-            false => levels.all(|level| level == ReadLevel::Lease),
-        };
+        let covered = reads.iter().chain(earlier);
+        let lease = covered.clone().all(|read| read.level == ReadLevel::Lease);
+        mutant! { let lease = lease || wrong::lease_mixed(state, covered) }
         let repeat_at = now + state.read_settings().repeat_after;
         self.requests.push_back(Request { id, reads, lease, asked_at: now, repeat_at });
         state.send_read_index(id, lease, out);

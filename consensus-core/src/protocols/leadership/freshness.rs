@@ -7,8 +7,10 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -41,6 +43,7 @@ pub(crate) struct ReadSettings {
 
 /// Known bugs of reads. Each protocol lists them under its own names.
 #[derive(Clone, Copy, Debug)]
+#[cfg(feature = "mutants")]
 pub(crate) enum ReadBug {
     /// A read that allows some lag is answered from any state that was ever confirmed.
     LagIgnored,
@@ -89,11 +92,13 @@ pub(crate) trait ReadState {
 
     /// Returns the index that reads must see if the leader answered `index`. It differs only with a
     /// known bug.
+    #[cfg(feature = "mutants")]
     fn read_at(&self, index: Index) -> Index {
         index
     }
 
     /// Tells whether this known bug is switched on.
+    #[cfg(feature = "mutants")]
     fn has_read_bug(&self, bug: ReadBug) -> bool {
         let _ = bug;
         false
@@ -121,13 +126,12 @@ pub(crate) trait ReadState {
                 return None;
             }
             ReadLevel::Stale { max_lag } => match confirmed_within(self, now, max_lag) {
-                Some(_) if self.has_read_bug(ReadBug::ConfirmedNotApplied) => Index::ZERO,
                 Some(index) => index,
                 None => return Some(read),
             },
-            ReadLevel::After { .. } if self.has_read_bug(ReadBug::TokenIgnored) => Index::ZERO,
             ReadLevel::After { index } => index,
         };
+        mutant! { let at = wrong::index_not_awaited(self, read.level, at) }
         out.push(Effect::ReadReady { ticket: read.ticket, at });
         None
     }
@@ -166,5 +170,6 @@ fn confirmed_within<S: ReadState + ?Sized>(
 ) -> Option<Index> {
     let confirmed = state.confirmed()?;
     let fresh = now.since(confirmed.asked_at) <= max_lag;
-    (fresh || state.has_read_bug(ReadBug::LagIgnored)).then_some(confirmed.index)
+    mutant! { let fresh = fresh || wrong::lag_ignored(state) }
+    fresh.then_some(confirmed.index)
 }

@@ -8,10 +8,14 @@ mod heartbeat_rounds;
 mod priority;
 mod read_rounds;
 mod rules;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub(crate) use election_timer::ElectionTimer;
 pub(crate) use follower_reads::FollowerReads;
-pub(crate) use freshness::{Confirmed, ReadBug, ReadSettings, ReadState};
+#[cfg(feature = "mutants")]
+pub(crate) use freshness::ReadBug;
+pub(crate) use freshness::{Confirmed, ReadSettings, ReadState};
 pub(crate) use heartbeat_rounds::{HeartbeatRounds, lease_length};
 pub use priority::PRIORITY_DEFAULT;
 pub(crate) use priority::election_timeouts;

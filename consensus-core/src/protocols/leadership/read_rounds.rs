@@ -21,19 +21,19 @@ use crate::{
 pub(crate) struct ReadRounds {
     /// The latest round. Its number never repeats within the term, whatever clients send
     /// (RAFT-P17).
-    round: u64,
+    pub(super) round: u64,
     waiting: Batch,
-    confirming: Option<Confirming>,
+    pub(super) confirming: Option<Confirming>,
 }
 
 /// A running round.
 #[derive(Clone, Debug)]
-struct Confirming {
-    round: u64,
+pub(super) struct Confirming {
+    pub(super) round: u64,
     started_at: Time,
     /// The index that its reads must see.
     index: Index,
-    reads: Batch,
+    pub(super) reads: Batch,
 }
 
 /// Reads that one round confirms.
@@ -72,14 +72,6 @@ impl ReadRounds {
         self.waiting.tickets.push(ticket);
     }
 
-    /// Adds a read to the running round, for a known bug.
-    pub(crate) fn join(&mut self, ticket: Ticket) {
-        match &mut self.confirming {
-            Some(out) => out.reads.tickets.push(ticket),
-            None => self.push(ticket),
-        }
-    }
-
     /// Adds a follower's request. A repeated request that the running round already covers waits
     /// for that round.
     pub(crate) fn add_request(&mut self, follower: NodeId, id: u64) {
@@ -92,13 +84,11 @@ impl ReadRounds {
 
     /// Starts a round for the waiting reads, unless one is running. Returns true if heartbeats must
     /// be sent.
-    pub(crate) fn start(&mut self, now: Time, committed: Index, reuses_round: bool) -> bool {
+    pub(crate) fn start(&mut self, now: Time, committed: Index) -> bool {
         if self.waiting.is_empty() || self.confirming.is_some() {
             return false;
         }
-        if !(reuses_round && self.round > 0) {
-            self.round += 1;
-        }
+        self.round += 1;
         let round = self.round;
         let reads = mem::take(&mut self.waiting);
         self.confirming = Some(Confirming { round, started_at: now, index: committed, reads });

@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     ACCEPTOR, LEARNER, PROPOSER,
     mutant::Mutant,
     quorum_rule::{QuorumRule, SafeSizes},
 };
 use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
+    base::{
+        bug_switch::{Bugs, mutant},
+        node_mutant::Mutant as NodeMutant,
+    },
     contract::{
         membership::{Membership, voters::NodeId},
         process::{Address, GroupId, RoleId},
@@ -294,8 +299,9 @@ impl Config {
 
     /// Returns how many acceptors must accept a value before the leader treats it as chosen.
     pub(super) fn needed_to_choose(&self) -> usize {
-        let short_by = usize::from(self.has_bug(Mutant::AcceptQuorumOffByOne));
-        (self.quorums().accept() - short_by).max(1)
+        let needed = self.quorums().accept();
+        mutant! { let needed = wrong::accept_quorum_off_by_one(self, needed) }
+        needed.max(1)
     }
 
     /// Returns whether this known bug was put back.

@@ -40,6 +40,8 @@ mod values;
 mod violation;
 mod votes;
 mod wire;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use acceptor::Acceptor;
 pub use ballot::Ballot;

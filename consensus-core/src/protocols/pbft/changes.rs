@@ -12,6 +12,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     epoch_proof::Stop,
@@ -25,7 +27,7 @@ use super::{
     transition::{PACKED, Transition},
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         error::SubmitError,
         membership::{
@@ -69,10 +71,9 @@ impl State {
         }
         let present = self.config.keyring();
         let history = self.config.history();
-        if self.config.has_bug(Mutant::LeapApproved) {
-            return history.after(present.epoch());
-        }
-        next_keyring(history, present)
+        let next = next_keyring(history, present);
+        mutant! { let next = wrong::leap_approved(&self.config, next) }
+        next
     }
 
     /// Takes the keys that the node's owner has put in place of the former ones.

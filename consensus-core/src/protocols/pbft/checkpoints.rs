@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     client_table::ClientTable,
@@ -17,7 +19,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Effect, Effects},
@@ -246,8 +248,8 @@ impl State {
         if sequence <= latest.sequence() {
             return None;
         }
-        let needed =
-            if self.config.has_bug(Mutant::CheckpointOfOne) { 1 } else { self.config.quorum() };
+        let needed = self.config.quorum();
+        mutant! { let needed = wrong::checkpoint_of_one(&self.config, needed) }
         let votes = || votes.values().filter_map(|votes| votes.get(&sequence));
         let equal = |body: Checkpoint| votes().filter(move |vote| vote.body == body).take(needed);
         let agreed = votes().find(|vote| equal(vote.body).count() == needed)?.body;

@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     byzantine_config::{ByzantineConfig, WATERMARK_EVERY},
     epoch_proof::EpochProof,
@@ -13,7 +15,7 @@ use super::{
     signing::{Signer, Verifier},
 };
 use crate::{
-    base::bug_switch::Bugs,
+    base::bug_switch::{Bugs, mutant},
     contract::membership::{
         Membership,
         voters::{Members, NodeId},
@@ -159,11 +161,8 @@ impl Config {
 
     /// Returns how many replicas are a quorum.
     pub fn quorum(&self) -> usize {
-        if self.has_bug(Mutant::QuorumOfThreeFPlusOne) {
-            2 * self.keyring().faulty_max() + 1
-        } else {
-            self.keyring().quorum()
-        }
+        mutant! { if let Some(quorum) = wrong::quorum_of_three_f_plus_one(self) { return quorum } }
+        self.keyring().quorum()
     }
 
     /// Returns the primary of a view.

@@ -15,6 +15,8 @@
 
 use std::mem;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     changes::Changes,
@@ -30,7 +32,7 @@ use super::{
     transition::{PACKED, Transition},
 };
 use crate::{
-    base::sorted::SortedMap,
+    base::{bug_switch::mutant, sorted::SortedMap},
     contract::{
         membership::{
             Membership,
@@ -104,9 +106,8 @@ impl State {
     }
 
     /// Ends the execution of this epoch, and takes its last checkpoint.
-    pub(super) fn execute_stop(&mut self, decided: Keyring, out: &mut Effects<Pbft>) {
-        let own = self.approved().filter(|_| self.config.has_bug(Mutant::OwnKeyringWins));
-        let next = own.map_or(decided, |keyring| keyring.without_clients());
+    pub(super) fn execute_stop(&mut self, next: Keyring, out: &mut Effects<Pbft>) {
+        mutant! { let next = wrong::own_keyring_wins(self, next) }
         self.clients.change_keys(self.config.keyring(), &next);
         self.changes.successor = Some(next);
         self.apply_empty_entry(out);
@@ -166,9 +167,7 @@ impl State {
 
     /// Returns this replica's proofs together with the valid ones of a peer, if those add anything.
     fn verified_proofs(&self, offered: &[EpochProof]) -> Option<Vec<EpochProof>> {
-        if self.config.has_bug(Mutant::EpochProofUnchecked) {
-            return Some(offered.to_vec());
-        }
+        mutant! { if let Some(all) = wrong::unchecked_proofs(self, offered) { return Some(all) } }
         let is_blank = self.is_blank() || self.config.has_bug(Mutant::RetiredKeysTrusted);
         let earlier = if is_blank {
             self.proofs_up_to_own_epoch(offered)

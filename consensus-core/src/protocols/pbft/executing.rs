@@ -129,9 +129,7 @@ impl State {
     fn entry_of(&mut self, client: ClientId, entry: &Bytes) -> Option<Bytes> {
         let Ok(mut envelope) = EnvelopeRef::read(entry) else { return Some(entry.clone()) };
         if let Some(raise @ GroupCommand::Raise { .. }) = GroupCommand::in_entry(entry)
-            && self.clients.vote_for_raise(client.key, &raise.encoded())
-                < self.config.keyring().one_correct()
-            && !self.config.has_bug(Mutant::RaiseOfOne)
+            && !self.count_vote_for_raise(client, &raise)
         {
             return None;
         }
@@ -145,10 +143,20 @@ impl State {
                 }
                 *session = UNKNOWN_SESSION;
             }
-            BodyRef::Keyed { .. } if self.config.has_bug(Mutant::KeyDigestTrusted) => {}
             // With the digest of another command, that command's caller would get this one's reply.
-            BodyRef::Keyed { digest, command, .. } => *digest = keyed_digest(command),
+            BodyRef::Keyed { digest, command, .. } => {
+                if !self.config.has_bug(Mutant::KeyDigestTrusted) {
+                    *digest = keyed_digest(command);
+                }
+            }
         }
         Some(envelope.encoded().into())
+    }
+
+    /// Counts a replica's command to raise the versions. Returns whether so many replicas have sent
+    /// it that one of them is correct.
+    fn count_vote_for_raise(&mut self, client: ClientId, raise: &GroupCommand) -> bool {
+        let votes = self.clients.vote_for_raise(client.key, &raise.encoded());
+        votes >= self.config.keyring().one_correct() || self.config.has_bug(Mutant::RaiseOfOne)
     }
 }

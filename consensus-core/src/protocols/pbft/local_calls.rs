@@ -6,15 +6,16 @@
 
 use std::{collections::VecDeque, mem};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     message::Message,
-    mutant::Mutant,
     request::{REQUEST_BYTES_MAX, Request, RequestBody, count_fitting},
     state::State,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -86,11 +87,11 @@ impl State {
                 confirmed.filter(|(age, _)| *age <= max_lag).map(|(_, index)| index),
                 SubmitError::TooStale { age: confirmed.map(|(age, _)| age) },
             ),
-            ReadLevel::Linearizable | ReadLevel::Lease => (
-                self.skips_ordering_of_reads().then_some(self.index),
-                SubmitError::NotLeader { leader: None },
-            ),
+            ReadLevel::Linearizable | ReadLevel::Lease => {
+                (None, SubmitError::NotLeader { leader: None })
+            }
         };
+        mutant! { let known = known.or_else(|| wrong::unordered_read(self, level)) }
         let limit = self.config.log.proposals_max;
         if let Some(at) = known {
             out.push(Effect::ReadReady { ticket, at });
@@ -101,11 +102,6 @@ impl State {
         } else {
             self.calls.reads.push(ticket);
         }
-    }
-
-    fn skips_ordering_of_reads(&self) -> bool {
-        self.config.has_bug(Mutant::ReadNotOrdered)
-            || self.has_executed_stop() && self.config.has_bug(Mutant::ReadAfterStop)
     }
 
     /// Lets the host send calls to this replica while a quorum is reachable. Otherwise the host

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     client_table::REQUEST_LIFETIME,
@@ -27,6 +29,7 @@ use super::{
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         node_mutant::Mutant as NodeMutant,
         time::{Time, WallTime},
     },
@@ -100,8 +103,8 @@ impl State {
         // This is empty unless the log is ahead of the clocks, or a replica is faulty.
         let mut ahead = Vec::from_iter(vouched.filter(|time| *time > self.clients.time));
         ahead.sort_unstable();
-        let trusts_any = self.config.log.node_bugs().has(NodeMutant::TimeOfOneReplica);
-        let distrusted = if trusts_any { 0 } else { keyring.faulty_max() };
+        let distrusted = keyring.faulty_max();
+        mutant! { let distrusted = wrong::time_of_one_replica(&self.config, distrusted) }
         ahead.iter().nth_back(distrusted).copied().unwrap_or(self.clients.time)
     }
 

@@ -70,6 +70,8 @@ mod transition;
 mod view_changing;
 mod watermarks;
 mod wire;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use backup::Backup;
 pub use byzantine_config::ByzantineConfig;

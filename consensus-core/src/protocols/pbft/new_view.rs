@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     config::Config,
     message::{NewView, PrePrepare, Sequence, Signed, View, ViewChange, Watermark},
     mutant::Mutant,
     request::Batch,
 };
-use crate::base::sorted::SortedMap;
+use crate::base::{bug_switch::mutant, sorted::SortedMap};
 
 /// The beginning of a view.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,20 +37,17 @@ impl Beginning {
         for proof in changes().flat_map(|change| &change.prepared) {
             let proposal = proof.pre_prepare.body;
             let known = latest.entry(proposal.sequence).or_insert(proposal);
-            let replaces = if config.has_bug(Mutant::EarliestViewWins) {
-                proposal.view < known.view
-            } else {
-                proposal.view > known.view
-            };
-            if replaces {
+            let order = proposal.view.cmp(&known.view);
+            mutant! { let order = wrong::earliest_view_wins(config, order) }
+            if order.is_gt() {
                 *known = proposal;
             }
         }
         let last = latest.keys().next_back().copied().unwrap_or_default();
         let open = config.low_position(&watermark).next().0..=last.0;
         let proposals = open.map(Sequence).map(|sequence| {
-            let forgets = config.has_bug(Mutant::PreparedForgotten);
-            let known = if forgets { None } else { latest.get(&sequence) };
+            let known =
+                latest.get(&sequence).filter(|_| !config.has_bug(Mutant::PreparedForgotten));
             // Nothing can have been decided where nothing was prepared.
             let digest = known.map_or_else(Batch::null, |proposal| proposal.digest);
             PrePrepare { view, sequence, digest }

@@ -1,5 +1,7 @@
 //! Checks of proofs: statements of enough replicas that anyone can verify.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     config::Config,
     epoch_proof::Stop,
@@ -10,6 +12,7 @@ use super::{
     mutant::Mutant,
     signing::has_signers,
 };
+use crate::base::bug_switch::mutant;
 
 impl Config {
     /// Returns whether exactly `needed` replicas have signed one statement each.
@@ -19,7 +22,8 @@ impl Config {
 
     /// Returns whether the owners of a quorum have approved the next keyring of a stop.
     pub(super) fn proves_stop(&self, Stop { next, approvals }: &Stop) -> bool {
-        let needed = if self.has_bug(Mutant::StopOfOne) { approvals.len() } else { self.quorum() };
+        let needed = self.quorum();
+        mutant! { let needed = wrong::stop_of_one(self, needed, approvals.len()) }
         next.epoch() > self.keyring().epoch()
             && approvals.iter().all(|approval| approval.body.0 == next.digest())
             && self.are_signed_by(approvals, needed)

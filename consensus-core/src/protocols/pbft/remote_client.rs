@@ -5,6 +5,8 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     client_table::REQUEST_LIFETIME,
     epoch_proof::{EpochProof, proofs_after},
@@ -18,13 +20,12 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         codec::Decode,
         sorted::{self, SortedMap},
         time::{Time, WallTime},
     },
-    client,
-    client::{Attempt, Attempted, Failure, Response},
+    client::{self, Attempt, Attempted, Failure, Response},
     contract::{error::SubmitError, membership::voters::NodeId},
 };
 
@@ -94,8 +95,8 @@ impl RemoteClient {
     /// in flight is then signed again, and is due at once.
     pub fn follow(&mut self, proofs: &[EpochProof]) {
         let verifier = self.signer.verifier();
-        let is_unchecked = self.bugs.has(Mutant::ClientTrustsProof);
-        let valid = if is_unchecked { proofs } else { proofs_after(verifier, proofs) };
+        let valid = proofs_after(verifier, proofs);
+        mutant! { let valid = wrong::client_trusts_proof(self.bugs, valid, proofs) }
         let Some(last) = valid.last() else { return };
         self.signer = self.signer.with_verifier(verifier.with_replicas_of(&last.next));
         if let Some(pending) = &mut self.in_flight {
@@ -203,8 +204,8 @@ impl RemoteClient {
 
     /// Counts a replica's report that the log is ahead of the request in flight.
     fn on_log_time(&mut self, replica: NodeId, time: WallTime, out: &mut Vec<Response>) {
-        let trusts_any = self.bugs.has(Mutant::ReplyOfOne);
-        let distrusted = if trusts_any { 0 } else { self.keyring().faulty_max() };
+        let distrusted = self.keyring().faulty_max();
+        mutant! { let distrusted = wrong::reply_of_one(self.bugs, distrusted) }
         let Some(pending) = &mut self.in_flight else { return };
         pending.log_times.insert(replica, time);
         let mut times = Vec::from_iter(pending.log_times.values().copied());

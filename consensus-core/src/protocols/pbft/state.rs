@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     changes::Changes,
@@ -28,6 +30,7 @@ use super::{
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -256,13 +259,14 @@ impl State {
     }
 
     fn waits_for_disk(&self, message: &Message) -> bool {
+        mutant! { if wrong::skips_durability(&self.config, message) { return false } }
         match message {
-            Message::PrePrepare(..) => !self.config.has_bug(Mutant::ProposalNotDurable),
-            Message::Prepare(_) => !self.config.has_bug(Mutant::PrepareNotDurable),
-            Message::Commit(_) => !self.config.has_bug(Mutant::CommitNotDurable),
-            Message::ViewChange(_) => !self.config.has_bug(Mutant::ViewChangeNotDurable),
-            Message::Executed(_) => !self.config.has_bug(Mutant::ExecutedNotDurable),
-            Message::NewView(_)
+            Message::PrePrepare(..)
+            | Message::Prepare(_)
+            | Message::Commit(_)
+            | Message::ViewChange(_)
+            | Message::Executed(_)
+            | Message::NewView(_)
             | Message::Watermark(_)
             | Message::Checkpoint(_)
             | Message::Stable(_) => true,

@@ -9,14 +9,16 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Pbft,
     message::{Message, Signed, Suspect, View},
-    mutant::Mutant,
     state::State,
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         node_mutant::Mutant as NodeMutant,
         sorted::{self, SortedMap},
         time::Time,
@@ -203,11 +205,8 @@ impl State {
         let mut wanted: Vec<View> =
             self.config.keyring().replicas().filter_map(wanted_by).collect();
         sorted::sort(&mut wanted);
-        let faulty = if self.config.has_bug(Mutant::OneViewChangeJoined) {
-            0
-        } else {
-            self.config.keyring().faulty_max()
-        };
+        let faulty = self.config.keyring().faulty_max();
+        mutant! { let faulty = wrong::one_view_change_joined(&self.config, faulty) }
         wanted.into_iter().nth_back(faulty)
     }
 }

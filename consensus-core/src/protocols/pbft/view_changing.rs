@@ -32,11 +32,10 @@ impl ViewChanging {
     pub(super) fn start(state: &mut State, view: View, out: &mut Effects<Pbft>) -> Next<Pbft> {
         state.set_view(view);
         state.suspicion.failed_views += 1;
-        let prepared = if state.config.has_bug(Mutant::PreparedNotTold) {
-            Vec::new()
-        } else {
-            state.slots.values().filter_map(|slot| slot.prepared.clone()).collect()
-        };
+        let mut prepared = Vec::new();
+        if !state.config.has_bug(Mutant::PreparedNotTold) {
+            prepared.extend(state.slots.values().filter_map(|slot| slot.prepared.clone()));
+        }
         let change =
             state.config.sign(ViewChange { view, watermark: state.watermark.clone(), prepared });
         state.persist(Record::ViewChange(change.clone()), out);

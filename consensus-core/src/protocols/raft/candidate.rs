@@ -2,12 +2,14 @@
 
 use std::hash::Hasher;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft, follower::Follower, leader::Leader, message::Message, mutant::Mutant,
     pre_candidate::PreCandidate, state::State, transfer::CampaignTrigger,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Effect, Effects, Input, Token},
@@ -25,7 +27,7 @@ pub(super) struct Elected(());
 pub struct Candidate {
     /// The record of the vote for itself. Like any other vote, it counts once it is durable.
     own_vote: Token,
-    tally: Tally,
+    pub(super) tally: Tally,
 }
 
 impl Candidate {
@@ -72,10 +74,8 @@ impl Candidate {
                 Next::Become(PreCandidate::ask_for_votes(proof, state, now, out).into())
             }
             Some(proof) => {
-                let mut next = Self::campaign(CampaignTrigger::TimedOut(proof), state, now, out);
-                if state.has_bug(Mutant::TallyKeptAcrossTerms) {
-                    next.tally = std::mem::take(&mut self.tally);
-                }
+                let next = Self::campaign(CampaignTrigger::TimedOut(proof), state, now, out);
+                mutant! { let next = wrong::tally_kept_across_terms(state, self, next) }
                 Next::Become(next.into())
             }
             None => Next::Stay,
@@ -101,7 +101,8 @@ impl Candidate {
             }
             Message::Vote { .. } => {
                 // The candidate has voted for itself in this term.
-                let granted = state.has_bug(Mutant::CandidateVotesForAnother);
+                let granted = false;
+                mutant! { let granted = wrong::candidate_votes_for_another(state, granted) }
                 let reply = Message::VoteReply { term: state.term(), granted };
                 state.reply(from, reply, out);
                 Next::Stay
@@ -136,11 +137,9 @@ impl Candidate {
         granted: bool,
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
-        let uncounted = || state.membership().members().find(|voter| !self.tally.has(*voter));
-        let doubles = state.has_bug(Mutant::DuplicateVotesCount);
-        let voter = if doubles { uncounted().unwrap_or(from) } else { from };
-        if state.membership().is_voter(voter) {
-            self.tally.count(voter, granted);
+        mutant! { let from = wrong::duplicate_votes_count(state, &self.tally, from) }
+        if state.membership().is_voter(from) {
+            self.tally.count(from, granted);
         }
         match state.quorum(Mutant::VoteQuorumOffByOne).verdict(&self.tally) {
             Verdict::Won => Next::Become(Leader::new(Elected(()), state, now, out).into()),

@@ -17,12 +17,13 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Raft, leader::Leader, message::Payload, mutant::Mutant, state::State};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
-        log::Index,
         membership::{
             Membership,
             change::{Change, ChangeError, ChangeProgress, WaitingChanges},
@@ -186,30 +187,10 @@ impl Leader {
         Ok(())
     }
 
-    /// Returns a voter together with the last index of a copy that wrongly counts in its place, for
-    /// known bugs: the copy of a leader that is not a voter, or of a learner.
-    pub(super) fn miscounted_copy(&self, state: &State, own: Index) -> Option<(NodeId, Index)> {
-        let membership = state.membership();
-        let copy = if state.has_bug(Mutant::LearnersCount) {
-            membership.learners().map(|learner| self.matched(learner)).max()
-        } else if state.has_bug(Mutant::RemovedLeaderCounts) {
-            if membership.is_voter(state.id()) { None } else { Some(own) }
-        } else {
-            None
-        };
-        copy.and_then(|copy| {
-            let voters = membership.voters().voters().filter(|voter| *voter != state.id());
-            Some((voters.min_by_key(|voter| self.matched(*voter))?, copy))
-        })
-    }
-
     /// Returns the next configuration on the way to `target`.
     fn toward(state: &State, target: &Membership) -> Membership {
-        if state.has_bug(Mutant::JointSkipped) {
-            target.clone()
-        } else {
-            state.membership().next_toward(target)
-        }
+        mutant! { if let Some(next) = wrong::joint_skipped(state, target) { return next } }
+        state.membership().next_toward(target)
     }
 
     /// Tells whether a learner answers and lacks few enough entries to become a voter.
@@ -243,9 +224,7 @@ impl Leader {
         if !is_committed || state.committed() < self.noop() {
             return;
         }
-        if state.has_bug(Mutant::ConfiguredOnCommit) {
-            self.add_progress(state, out);
-        }
+        mutant! { wrong::track_members_on_commit(state, self, out) }
         if state.membership().is_joint() {
             // Both halves have committed the joint configuration. Every later leader completes the
             // change (RAFT-P31, R15).

@@ -30,6 +30,7 @@ impl CheckQuorum {
     }
 
     /// Returns the time of the last check, for a known bug.
+    #[cfg(feature = "mutants")]
     pub(super) fn last_check(&self, period: Duration) -> Time {
         self.due - period
     }

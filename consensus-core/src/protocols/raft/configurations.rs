@@ -3,9 +3,11 @@
 //! A configuration takes effect when its entry is appended, committed or not. It loses effect when
 //! the entry is deleted.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Raft, mutant::Mutant, state::State};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -79,9 +81,7 @@ impl State {
     /// Returns the latest configuration in the log, committed or not: it is the one in effect
     /// (dissertation 4.1).
     pub fn membership(&self) -> &Membership {
-        if self.has_bug(Mutant::ConfiguredOnCommit) {
-            return self.membership_at(self.committed());
-        }
+        mutant! { if let Some(committed) = wrong::configured_on_commit(self) { return committed } }
         self.configurations.latest().1
     }
 

@@ -3,6 +3,8 @@
 
 use std::hash::Hasher;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft,
     candidate::Candidate,
@@ -14,7 +16,7 @@ use super::{
     transfer::CampaignTrigger,
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -79,11 +81,10 @@ impl Follower {
             Message::PreVote { term, last_index, last_term } => {
                 state.answer_pre_vote(now, from, term, last_index, last_term, out);
             }
-            Message::Vote { last_index, last_term, transfer, .. } => {
-                let end = (state.log.last_index(), state.log.last_term());
-                let unchecked = transfer && state.has_bug(Mutant::TransferVoteUnchecked);
-                let log = if unchecked { end } else { (last_index, last_term) };
-                self.on_vote(state, now, from, log, out);
+            Message::Vote { last_index, last_term, .. } => {
+                let log_end = (last_index, last_term);
+                mutant! { let log_end = wrong::transfer_vote_unchecked(state, &message, log_end) }
+                self.on_vote(state, now, from, log_end, out);
             }
             Message::Append { prev_index, prev_term, entries, commit, .. } => {
                 self.on_leader(state, now, from, out);
@@ -145,9 +146,7 @@ impl Follower {
 
     /// Follows the leader of the current term, which sent a message, and resets the election timer.
     fn on_leader(&mut self, state: &mut State, now: Time, leader: NodeId, out: &mut Effects<Raft>) {
-        if state.has_bug(Mutant::VoteForgottenUnderLeader) {
-            state.forget_vote();
-        }
+        mutant! { wrong::vote_forgotten_under_leader(state) }
         state.follow(Some(leader), out);
         state.on_leader_message(now);
     }
@@ -184,16 +183,12 @@ impl Follower {
         // A replica with a full disk or a large backlog takes no entries. It sends no answer, and
         // the leader retries.
         if (state.storage_full() || state.behind) && !missing.is_empty() {
-            if state.has_bug(Mutant::FullDiskAcknowledges) {
-                reply(state, AppendResult::Matched(covered), out);
-            }
+            mutant! { wrong::full_disk_acknowledges(state, leader, covered, out) }
             return;
         }
 
         if !missing.is_empty() {
-            if state.has_bug(Mutant::DeleteThenAppend) && after < state.log.last_index() {
-                state.delete(after, out);
-            }
+            mutant! { wrong::delete_then_append(state, after, out) }
             state.append(after, missing, out);
         }
         state.commit_to(commit, |_| None, out);
@@ -260,20 +255,18 @@ impl Follower {
 }
 
 /// The content of [`Message::Append`].
-struct Append {
-    prev_index: Index,
+pub(super) struct Append {
+    pub(super) prev_index: Index,
     prev_term: Term,
-    entries: Vec<Entry>,
+    pub(super) entries: Vec<Entry>,
     commit: Index,
 }
 
 impl Append {
     /// Tells whether the logs agree on the entry before the first one of this Append (5.3).
     fn matches_log(&self, state: &State) -> bool {
-        let has = self.prev_index <= state.log.last_index();
+        mutant! { if wrong::accepts_mismatch(state, self.prev_index) { return true } }
         state.log.matches(self.prev_index, self.prev_term)
-            || state.has_bug(Mutant::GapAccepted) && !has
-            || state.has_bug(Mutant::ConflictingPrevAccepted) && has
     }
 
     /// Returns the entries that the log lacks, and the index that they follow.
@@ -281,25 +274,12 @@ impl Append {
     /// Entries that the log already has are skipped, and the entries after them stay: a shorter or
     /// older Append does not contradict them (RAFT-P07).
     fn missing_entries(mut self, state: &State) -> (Index, Vec<Entry>) {
-        let log = &state.log;
-        if state.has_bug(Mutant::GapAccepted) && self.prev_index > log.last_index() {
-            return (log.last_index(), self.entries);
-        }
-        if state.has_bug(Mutant::TruncateOnOlderAppend) {
-            return (self.prev_index, self.entries);
-        }
-        let any_term = state.has_bug(Mutant::EntriesComparedByIndex);
-        let mut after = self.prev_index;
-        let mut held = 0;
-        while let Some(entry) = self.entries.get(held)
-            && (log.matches(after.next(), entry.term) || any_term && after < log.last_index())
-        {
-            after = after.next();
-            held += 1;
-        }
-        if state.has_bug(Mutant::DeleteThenAppend) && held < self.entries.len() {
-            return (self.prev_index, self.entries);
-        }
+        let indexes = (self.prev_index.next().0..).map(Index);
+        let is_held = |(entry, index): &(&Entry, Index)| state.log.matches(*index, entry.term);
+        let held = self.entries.iter().zip(indexes).take_while(is_held).count();
+        mutant! { let held = wrong::held_entries(state, &self, held) }
+        let after = Index(self.prev_index.0 + held as u64);
+        mutant! { let after = wrong::gap_accepted(state, after) }
         self.entries.drain(..held);
         (after, self.entries)
     }

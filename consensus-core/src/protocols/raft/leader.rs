@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft,
     candidate::Elected,
@@ -22,7 +24,7 @@ use super::{
     transfer::TransferCandidates,
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -84,11 +86,7 @@ impl Leader {
             quiescence: Quiescence::default(),
             changes: Changes::begin(now, state.config.election_timeout()),
         };
-        if state.has_bug(Mutant::FollowersAssumedEqual) {
-            for progress in leader.progress.values_mut() {
-                progress.assume_matched(last);
-            }
-        }
+        mutant! { wrong::followers_assumed_equal(state, &mut leader) }
         state.clear_lease_block();
         state.lease = Lease::begin(leader.noop);
         state.follow(Some(state.id()), out);
@@ -321,18 +319,10 @@ impl Leader {
             }
             AppendResult::Conflict { hint, hint_term, .. } => {
                 // Entries of a later term than the follower's entry cannot agree with it (5.3).
-                let agree = if state.has_bug(Mutant::PurgedLeaderProbesOn) {
-                    state.log.last_not_after(hint_term, hint).0
-                } else {
-                    state.log.may_agree(hint, hint_term)
-                };
-                if state.has_bug(Mutant::FollowersAssumedEqual) {
-                    *progress = Progress::new(agree);
-                }
+                let agree = state.log.may_agree(hint, hint_term);
+                mutant! { let agree = wrong::probes_purged_log(state, hint, hint_term, agree) }
                 progress.on_conflict(agree);
-                if state.has_bug(Mutant::RejectionAdvancesMatch) {
-                    progress.on_matched(agree);
-                }
+                mutant! { wrong::after_conflict(state, progress, agree) }
             }
         }
         replicate(state, from, progress, out);
@@ -355,9 +345,7 @@ impl Leader {
         }
         ask_about_overdue(state, from, progress, round, out);
         progress.on_heartbeat(round);
-        if state.has_bug(Mutant::HeartbeatReplyAdvancesMatch) {
-            progress.on_matched(progress.next().previous());
-        }
+        mutant! { wrong::heartbeat_reply_advances_match(state, progress) }
         replicate(state, from, progress, out);
         self.on_promise(state, now, from, round, promise);
         self.advance_reads(state, now, out);
@@ -369,16 +357,9 @@ impl Leader {
         if state.committed() == state.log.last_index() {
             return;
         }
-        let unsynced = state.has_bug(Mutant::LeaderCountsUnsynced);
-        let own = if unsynced { state.log.last_index() } else { state.stable() };
-        let miscounted = self.miscounted_copy(state, own);
-        let held = state.quorum(Mutant::CommitQuorumOffByOne).reached(|node| {
-            if node == state.id() {
-                return own;
-            }
-            let wrong = miscounted.filter(|(voter, _)| *voter == node).map(|(_, index)| index);
-            self.matched(node).max(wrong.unwrap_or_default())
-        });
+        let stored_by = |node| if node == state.id() { state.stable() } else { self.matched(node) };
+        mutant! { let stored_by = |node| wrong::stored_by(state, self, node, stored_by(node)) }
+        let held = state.quorum(Mutant::CommitQuorumOffByOne).reached(stored_by);
         if held <= state.committed() {
             return;
         }
@@ -453,18 +434,12 @@ impl Step<Raft> for Leader {
     fn retire(&mut self, state: &mut State, out: &mut Effects<Raft>) {
         // The entries are in the log, and a later leader may still commit them. The outcome is
         // unknown.
-        let denies = state.has_bug(Mutant::LostLeadDeniesCommands);
         for ticket in self.proposals.end() {
-            let unknown = SubmitError::LeadershipLost;
-            let error = if denies { SubmitError::NotLeader { leader: None } } else { unknown };
+            let error = SubmitError::LeadershipLost;
+            mutant! { let error = wrong::lost_lead_denies_commands(state, error) }
             out.push(Effect::Answer { ticket, error });
         }
-        if state.has_bug(Mutant::DeposedLeaderAnswersReads) {
-            let at = state.committed();
-            for ticket in self.reads.drain() {
-                out.push(Effect::ReadReady { ticket, at });
-            }
-        }
+        mutant! { wrong::deposed_leader_answers_reads(state, &mut self.reads, out) }
         for ticket in self.changes.drain() {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
         }

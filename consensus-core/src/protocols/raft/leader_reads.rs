@@ -1,11 +1,13 @@
 //! How a leader serves reads: its own, and those of followers that request a read index (8;
 //! dissertation 6.4).
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft, leader::Leader, message::Message, mutant::Mutant, progress::Progress, state::State,
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -39,11 +41,8 @@ impl Leader {
             }
             if self.reads.len() >= limit {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
-            } else if state.has_bug(Mutant::ReadUnconfirmed) && state.committed() >= self.noop {
-                out.push(Effect::ReadReady { ticket, at: state.committed() });
-            } else if state.has_bug(Mutant::ReadJoinsRunningRound) {
-                self.reads.join(ticket);
             } else {
+                mutant! { if wrong::takes_read(state, self, ticket, out) { continue } }
                 self.reads.push(ticket);
             }
         }
@@ -56,25 +55,19 @@ impl Leader {
         if state.committed() < self.noop && !state.has_bug(Mutant::ReadBeforeFirstCommit) {
             return;
         }
-        let reuses_round = state.has_bug(Mutant::ReadRoundReused);
         loop {
-            let quorum = state.quorum(Mutant::ReadQuorumOffByOne);
-            let round = quorum.reached(|node| {
-                if node == state.id() {
-                    return self.reads.round();
-                }
-                self.progress.get(&node).map_or(0, Progress::round)
-            });
+            let round = self.round_of_quorum(state);
             let Some((asked_at, at, reads)) = self.reads.confirmed(round) else {
-                if self.reads.start(now, state.committed(), reuses_round) {
-                    self.broadcast_heartbeat(state, now, out);
-                    // The only voter is a majority already, so the round is confirmed at once.
-                    continue;
+                if !self.reads.start(now, state.committed()) {
+                    return;
                 }
-                return;
+                mutant! { wrong::read_round_reused(state, &mut self.reads) }
+                self.broadcast_heartbeat(state, now, out);
+                // The only voter is a majority already, so the round is confirmed at once.
+                continue;
             };
-            let late = state.has_bug(Mutant::StaleTimedAtReply);
-            state.confirm(if late { now } else { asked_at }, at);
+            mutant! { let asked_at = wrong::stale_timed_at_reply(state, asked_at, now) }
+            state.confirm(asked_at, at);
             for ticket in reads.tickets {
                 out.push(Effect::ReadReady { ticket, at });
             }
@@ -82,6 +75,16 @@ impl Leader {
                 reply_read_index(state, follower, id, at, out);
             }
         }
+    }
+
+    /// Returns the latest round of heartbeats that a majority has answered.
+    fn round_of_quorum(&self, state: &State) -> u64 {
+        state.quorum(Mutant::ReadQuorumOffByOne).reached(|node| {
+            if node == state.id() {
+                return self.reads.round();
+            }
+            self.progress.get(&node).map_or(0, Progress::round)
+        })
     }
 
     /// Handles a follower's request for a read index.
@@ -97,12 +100,11 @@ impl Leader {
         // The request does not count for the check of the quorum. Otherwise a steady stream of
         // reads could keep a leader in place that no follower acknowledges (L5).
         let is_first = state.committed() < self.noop;
-        let early = is_first && state.has_bug(Mutant::ReadIndexBeforeFirstCommit);
-        let unconfirmed = !is_first && state.has_bug(Mutant::ReadIndexUnconfirmed);
         // Reads that must not depend on clocks are sent in requests with `lease` unset.
         let level = if lease { ReadLevel::Lease } else { ReadLevel::Linearizable };
         let from_lease = state.allows_lease(level) && self.can_answer_from_lease(state, now);
-        if from_lease || early || unconfirmed {
+        mutant! { let from_lease = from_lease || wrong::skips_confirmation(state, is_first) }
+        if from_lease {
             reply_read_index(state, follower, id, state.committed(), out);
             return;
         }
@@ -134,8 +136,7 @@ impl Leader {
 /// Returns whether this replica and one other are a majority of every active set of voters.
 fn is_quorum_with(state: &State, other: NodeId) -> bool {
     let quorum = state.quorum(Mutant::ReadQuorumOffByOne);
-    let ignores_old_voters = state.config.node_bugs.has(NodeMutant::ReadPairOfNewVoters);
-    let quorum = if ignores_old_voters { quorum.new_half() } else { quorum };
+    mutant! { let quorum = wrong::read_pair_of_new_voters(state, quorum) }
     quorum.reached(|node| node == state.id() || node == other)
 }
 

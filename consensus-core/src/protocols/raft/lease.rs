@@ -23,9 +23,11 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{config::Config, leader::Leader, mutant::Mutant, state::State};
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{log::Index, membership::voters::NodeId, read::ReadLevel},
     protocols::leadership::{HeartbeatRounds, lease_length},
 };
@@ -56,8 +58,9 @@ impl Config {
     /// Returns how long another member may rely on this replica to refuse other candidates, by
     /// that member's clock.
     fn lease_length(&self) -> Duration {
-        let ignores = self.has_bug(Mutant::LeaseIgnoresDrift);
-        lease_length(self.election_timeout(), if ignores { 0 } else { self.clock_drift() })
+        let drift = self.clock_drift();
+        mutant! { let drift = wrong::lease_ignores_drift(self, drift) }
+        lease_length(self.election_timeout(), drift)
     }
 }
 
@@ -120,6 +123,7 @@ impl Leader {
     }
 
     /// Records the promise in a voter's answer to the heartbeats of `round`.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn on_promise(
         &self,
         state: &mut State,
@@ -128,20 +132,18 @@ impl Leader {
         round: u64,
         promise: Option<Duration>,
     ) {
-        let blind = state.has_bug(Mutant::LeaseCountsUnpromised);
-        let promise = if blind && promise.is_none() { state.promise() } else { promise };
+        mutant! { let promise = wrong::lease_counts_unpromised(state, promise) }
         // The shorter of the two declared lengths applies.
         let (Some(own), Some(theirs)) = (state.promise(), promise) else { return };
         let Some(sent) = state.lease.rounds.began(round) else { return };
-        let from = if state.has_bug(Mutant::LeaseTimedAtAnswer) { now } else { sent };
+        mutant! { let sent = wrong::lease_timed_at_answer(state, sent, now) }
         let until = state.lease.promised.entry(voter).or_default();
-        *until = (*until).max(from + own.min(theirs));
+        *until = (*until).max(sent + own.min(theirs));
     }
 
     /// Tells whether the leader may answer lease reads without contacting other nodes.
     pub(super) fn can_answer_from_lease(&self, state: &State, now: Time) -> bool {
-        let last = self.check_quorum.last_check(state.config.election_timeout());
-        let now = if state.has_bug(Mutant::LeaseCheckedByTimer) { last } else { now };
+        mutant! { let now = wrong::lease_checked_by_timer(state, self, now) }
         state.holds_lease(now)
     }
 }

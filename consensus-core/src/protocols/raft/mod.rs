@@ -109,6 +109,8 @@ mod transfer;
 mod wire;
 #[cfg(feature = "zab")]
 mod without_elections;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{
     hash::{Hash, Hasher},
@@ -122,8 +124,6 @@ pub use leader::Leader;
 pub use message::{AppendResult, Entry, Message, Payload, SnapshotResult, Term};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-use mutant::Mutant;
 pub use pre_candidate::PreCandidate;
 pub use progress::Progress;
 pub use record::Record;
@@ -131,15 +131,14 @@ pub use state::State;
 
 pub use crate::protocols::leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     client::Admin,
     contract::{
         error::RecoverError,
         membership::{change::Change, voters::NodeId},
         process::{Effects, Input, Process, Status, Ticket, Token},
         read::Read,
-        role,
-        role::Seated,
+        role::{self, Seated},
     },
 };
 
@@ -309,9 +308,7 @@ impl Seated for Raft {
         if state.ignores_campaign(message, now) {
             return None;
         }
-        if state.has_bug(Mutant::LaterReplyCounts) && state.ignores_wrong_term(message) {
-            return None;
-        }
+        mutant! { if wrong::later_reply_counts(state, message) { return None } }
         if rested {
             state.reset_election_timer(now);
         }

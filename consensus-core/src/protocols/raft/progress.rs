@@ -101,6 +101,7 @@ impl Progress {
     }
 
     /// Assumes without an answer that the logs agree up to `last`, for a known bug.
+    #[cfg(feature = "mutants")]
     pub(super) fn assume_matched(&mut self, last: Index) {
         self.matched = last;
     }

@@ -1,15 +1,18 @@
 //! Raft's implementation of the read functions that protocols share.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Raft, message::Message, mutant::Mutant, state::State};
 use crate::{
-    base::node_mutant::Mutant as NodeMutant,
+    base::bug_switch::mutant,
     contract::{
-        log::Index,
         membership::voters::NodeId,
         process::{Effect, Effects},
     },
-    protocols::leadership::{Confirmed, ReadBug, ReadSettings, ReadState},
+    protocols::leadership::{Confirmed, ReadSettings, ReadState},
 };
+#[cfg(feature = "mutants")]
+use crate::{contract::log::Index, protocols::leadership::ReadBug};
 
 /// With so many requests for a read index in flight, a read seldom waits for an earlier one.
 const READ_REQUESTS_MAX: usize = 16;
@@ -47,8 +50,8 @@ impl ReadState for State {
     }
 
     fn read_requests_max(&self) -> usize {
-        // That bug shows only if reads wait for a request.
-        if self.has_bug(Mutant::ReadJoinsRepeatedRequest) { 1 } else { READ_REQUESTS_MAX }
+        mutant! { if let Some(limit) = wrong::read_requests_max(self) { return limit } }
+        READ_REQUESTS_MAX
     }
 
     fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Raft>) {
@@ -61,25 +64,13 @@ impl ReadState for State {
         });
     }
 
+    #[cfg(feature = "mutants")]
     fn read_at(&self, index: Index) -> Index {
-        if self.has_bug(Mutant::FollowerReadsAtLogEnd) {
-            index.min(self.log.last_index())
-        } else {
-            index
-        }
+        wrong::follower_reads_at_log_end(self, index)
     }
 
+    #[cfg(feature = "mutants")]
     fn has_read_bug(&self, bug: ReadBug) -> bool {
-        self.has_bug(match bug {
-            ReadBug::LagIgnored => Mutant::StaleLagIgnored,
-            ReadBug::ConfirmedNotApplied => Mutant::StaleReadNotApplied,
-            ReadBug::TokenIgnored => Mutant::TokenIgnored,
-            ReadBug::TimedAtReply => Mutant::StaleTimedAtReply,
-            ReadBug::JoinsRepeatedRequest => Mutant::ReadJoinsRepeatedRequest,
-            ReadBug::LaterRequestConfirmed => {
-                return self.config.node_bugs.has(NodeMutant::ReadReplyCoversLater);
-            }
-            ReadBug::LeaseMixed => Mutant::LeaseRequestMixed,
-        })
+        wrong::has_read_bug(self, bug)
     }
 }

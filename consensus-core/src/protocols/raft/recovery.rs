@@ -1,10 +1,12 @@
 //! Rebuilds a replica's state from its records.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     config::Config, log::TermAt, message::Term, mutant::Mutant, record::Record, state::State,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{error::RecoverError, log::Index, process::Token},
     storage::snapshot::Cut,
 };
@@ -40,9 +42,7 @@ impl State {
             let reason = "the log has an entry of a later term than the replica's";
             return contradiction(state.durable, reason);
         }
-        if state.has_bug(Mutant::ConfigurationForgotten) {
-            state.configurations.truncate_after(Index::ZERO);
-        }
+        mutant! { wrong::configuration_forgotten(&mut state) }
         state.stable = state.log.last_index();
         state.committed = state.snapshots.covered();
         // The only voter campaigns at once, since it needs no other votes.
@@ -62,19 +62,16 @@ impl Replay {
                 if term < state.term {
                     return contradiction(token, "the term decreases");
                 }
-                let forgets = state.has_bug(Mutant::VoteForgottenOnRestart);
                 state.term = term;
-                state.voted_for = if forgets { None } else { voted_for };
+                state.voted_for = voted_for;
+                mutant! { wrong::vote_forgotten_on_restart(state) }
                 state.vote_token = token;
             }
             Record::Append { after, entries } => {
                 self.restart_after_gap(token, after)?;
                 let state = &mut self.state;
-                let returns = state.has_bug(Mutant::OverwrittenTailReturns);
-                let upto = Index(after.0 + entries.len() as u64);
-                let tail = if returns { state.log.from(upto.next()).to_vec() } else { Vec::new() };
+                mutant! { let entries = wrong::overwritten_tail_returns(state, after, entries) }
                 state.write(token, after, entries);
-                state.extend(tail);
             }
             Record::Snapshot { cut, replaces } => self.cover(token, cut, replaces)?,
         }

@@ -1,5 +1,7 @@
 //! The messages that a leader sends on its own to its followers (5.3): entries and heartbeats.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft,
     leader::Leader,
@@ -10,7 +12,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -90,13 +92,11 @@ impl Leader {
 
     /// Makes the heartbeat for a follower with this progress.
     pub(super) fn heartbeat(&self, state: &State, progress: &Progress) -> Message {
-        let known = state.committed().min(progress.matched());
-        let unbounded = state.has_bug(Mutant::HeartbeatCommitUnbounded);
-        Message::Heartbeat {
-            term: state.term(),
-            commit: if unbounded { state.committed() } else { known },
-            round: self.reads.round(),
+        let mut commit = state.committed();
+        if !state.has_bug(Mutant::HeartbeatCommitUnbounded) {
+            commit = commit.min(progress.matched());
         }
+        Message::Heartbeat { term: state.term(), commit, round: self.reads.round() }
     }
 }
 
@@ -161,9 +161,7 @@ pub(super) fn replicate(
             if strips { batch.iter().map(Entry::stripped).collect() } else { batch.to_vec() };
         let sent = Index(prev_index.0 + entries.len() as u64);
         progress.on_sent(sent, entries.iter().map(|entry| entry.payload.size()).sum());
-        if state.has_bug(Mutant::SentCountsAsMatched) {
-            progress.on_matched(sent);
-        }
+        mutant! { wrong::sent_counts_as_matched(state, progress, sent) }
         let message = Message::Append {
             term: state.term(),
             prev_index,

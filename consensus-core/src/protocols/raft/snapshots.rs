@@ -20,6 +20,8 @@
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft,
     configurations::Configurations,
@@ -31,7 +33,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{codec::Decode, time::Time},
+    base::{bug_switch::mutant, codec::Decode, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -198,9 +200,7 @@ impl State {
         self.snapshots.taking = Some(self.committed);
         self.snapshots.note_attempt(self.committed);
         let cut = Cut { index: self.committed, term: term.0, membership };
-        if self.has_bug(Mutant::CompactsBeforeSnapshot) && cut.index > self.snapshots.covered() {
-            self.persist_log_start(cut.clone(), false, out);
-        }
+        mutant! { wrong::compacts_before_snapshot(self, &cut, out) }
         out.push(Effect::Snapshot(Order::Take(cut)));
     }
 
@@ -252,8 +252,8 @@ impl State {
         }
         self.snapshots.sendable = Some(saved.clone());
         if index > covered {
-            let wipes = self.has_bug(Mutant::MatchingSuffixWiped) && index > committed;
-            let replaces = !holds || wipes;
+            let replaces = !holds;
+            mutant! { let replaces = replaces || wrong::matching_suffix_wiped(self, index) }
             self.persist_log_start(saved.cut.clone(), replaces, out);
             if replaces {
                 self.replace_log(saved, out);
@@ -289,11 +289,10 @@ impl State {
     /// end.
     fn replace_log(&mut self, saved: &Saved, out: &mut Effects<Raft>) {
         let Cut { index, term, .. } = saved.cut;
-        let term = if self.has_bug(Mutant::SnapshotOfPresentTerm) { self.term } else { Term(term) };
-        let keeps = self.has_bug(Mutant::ConflictingTailKept);
-        let tail = if keeps { self.log.from(index.next()).to_vec() } else { Vec::new() };
-        self.start_log(&saved.cut, term);
-        self.extend(tail);
+        mutant! { let term = wrong::snapshot_of_present_term(self, term) }
+        mutant! { let tail = wrong::conflicting_tail_kept(self, index) }
+        self.start_log(&saved.cut, Term(term));
+        mutant! { wrong::put_tail_back(self, tail) }
         self.committed = index;
         self.snapshots.lost = false;
         // A witness has no state to restore.
@@ -307,9 +306,7 @@ impl State {
     pub(super) fn persist_log_start(&mut self, cut: Cut, replaces: bool, out: &mut Effects<Raft>) {
         let index = cut.index;
         let record = Record::Snapshot { cut: cut.clone(), replaces };
-        if self.has_bug(Mutant::InstallNotRecorded) && replaces {
-            return self.snapshots.cover(cut);
-        }
+        mutant! { if replaces && wrong::install_not_recorded(self, &cut) { return } }
         let token = self.persist(record, out);
         self.snapshots.cover(cut);
         let last = if replaces { index } else { self.log.last_index() };
@@ -350,8 +347,7 @@ impl State {
     /// `cut`.
     pub(super) fn start_log(&mut self, cut: &Cut, term: Term) {
         self.log.reset(cut.index, term);
-        let keeps = self.has_bug(Mutant::MembershipNotRestored);
-        if !keeps {
+        if !self.has_bug(Mutant::MembershipNotRestored) {
             self.configurations = Configurations::new(cut.index, cut.membership.clone());
         }
     }
@@ -390,9 +386,7 @@ impl State {
         if self.install_as_witness(leader, snapshot, part, &bytes, out) {
             return;
         }
-        if self.has_bug(Mutant::SnapshotAcknowledgedEarly) {
-            self.acknowledge(leader, index, out);
-        }
+        mutant! { wrong::snapshot_acknowledged_early(self, leader, index, out) }
         out.push(Effect::Snapshot(Order::Store { from: leader, snapshot, part, bytes }));
     }
 
@@ -440,8 +434,8 @@ impl State {
 impl State {
     /// Compacts all committed entries, as a witness does.
     pub(super) fn compact_as_witness(&mut self, out: &mut Effects<Raft>) {
-        let too_early = self.has_bug(Mutant::WitnessLetsGoEarly);
-        let upto = if too_early { self.log.last_index() } else { self.committed };
+        let upto = self.committed;
+        mutant! { let upto = wrong::witness_lets_go_early(self, upto) }
         let Some(cut) = self.cut_at(upto) else { return };
         let is_marked =
             cut.membership.is_witness(self.id()) || self.has_bug(Mutant::PointNotMarked);

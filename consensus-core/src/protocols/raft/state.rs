@@ -5,6 +5,8 @@ use std::{
     hash::{Hash, Hasher},
 };
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft,
     config::Config,
@@ -22,7 +24,7 @@ use super::{
     transfer::Handover,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         log::{Decided, Index},
         membership::voters::NodeId,
@@ -75,8 +77,8 @@ impl State {
     /// Makes the state of a replica without any records.
     pub(super) fn blank(config: Config, now: Time) -> Self {
         let timer = Timer::new(config.seed(), now);
-        let restarts = config.has_bug(Mutant::ReadIdsRestart);
-        let read_id = if restarts { 0 } else { config.reads_from() };
+        let read_id = config.reads_from();
+        mutant! { let read_id = wrong::read_ids_restart(&config, read_id) }
         let first = config.membership().clone();
         Self {
             config,
@@ -213,10 +215,9 @@ impl State {
     /// Starts the next term with this replica's vote for itself. The vote counts once the returned
     /// record is durable.
     pub(super) fn start_term(&mut self, out: &mut Effects<Raft>) -> Token {
-        let led = self.voted_for == Some(self.id()) && self.log.last_term() == self.term;
-        if !(led && self.has_bug(Mutant::TermLedTwice)) {
-            self.term = self.term.next();
-        }
+        let term = self.term.next();
+        mutant! { let term = wrong::term_led_twice(self, term) }
+        self.term = term;
         self.voted_for = Some(self.id());
         self.follow(None, out);
         self.persist_vote(out)
@@ -243,15 +244,9 @@ impl State {
     /// Tells whether a log that ends with `last_index` of `last_term` is at least as up to date as
     /// ours (5.4.1).
     pub(super) fn is_up_to_date(&self, last_index: Index, last_term: Term) -> bool {
-        if self.has_bug(Mutant::UpToDateByLength) {
-            return (last_index, last_term) >= (self.log.last_index(), self.log.last_term());
-        }
-        (last_term, last_index) >= (self.log.last_term(), self.log.last_index())
-    }
-
-    /// Drops the vote that was given, for a known bug.
-    pub(super) fn forget_vote(&mut self) {
-        self.voted_for = None;
+        let log_end = (last_term, last_index);
+        mutant! { if let Some(wins) = wrong::up_to_date_by_length(self, log_end) { return wins } }
+        log_end >= (self.log.last_term(), self.log.last_index())
     }
 
     /// Sets the leader of this term, and routes clients to it.
@@ -286,12 +281,7 @@ impl State {
         self.replace(after, entries, out);
     }
 
-    /// Deletes the entries after `after` in a record of its own, for a known bug.
-    pub(super) fn delete(&mut self, after: Index, out: &mut Effects<Raft>) {
-        self.replace(after, Vec::new(), out);
-    }
-
-    fn replace(&mut self, after: Index, entries: Vec<Entry>, out: &mut Effects<Raft>) {
+    pub(super) fn replace(&mut self, after: Index, entries: Vec<Entry>, out: &mut Effects<Raft>) {
         assert!(after >= self.committed, "committed entries are never overwritten");
         let token = self.persist(Record::Append { after, entries: entries.clone() }, out);
         self.write(token, after, entries);
@@ -303,7 +293,14 @@ impl State {
         if !self.has_bug(Mutant::ConfigurationNotRolledBack) {
             self.configurations.truncate_after(after);
         }
-        // Older records, durable or not, do not make rewritten entries durable (RAFT-P27).
+        self.mark_unsynced_after(after);
+        self.retained.append(token, after);
+        self.extend(entries);
+    }
+
+    /// Notes that the entries after `after` are rewritten. Older records, durable or not, do not
+    /// make the new entries durable (RAFT-P27).
+    fn mark_unsynced_after(&mut self, after: Index) {
         if !self.has_bug(Mutant::StableNotClamped) {
             self.stable = self.stable.min(after);
         }
@@ -312,8 +309,6 @@ impl State {
                 *last = (*last).min(after);
             }
         }
-        self.retained.append(token, after);
-        self.extend(entries);
     }
 
     /// Adds entries to the end of the log in memory.
@@ -363,12 +358,13 @@ impl State {
         self.prune_snapshots(upto, out);
         let log = self.retained.oldest().unwrap_or(self.vote_token);
         let replacement = self.retained.replacement().unwrap_or(self.vote_token);
-        let forgets_log = self.has_bug(Mutant::CompactsLogWithVote);
-        let needed = if forgets_log { self.vote_token } else { log.min(self.vote_token) };
+        let needed = log.min(self.vote_token);
+        mutant! { let needed = wrong::compacts_log_with_vote(self, needed) }
         // Older records are deleted only when all that replace them are durable. Otherwise a crash
         // could lose both.
-        let early = needed <= upto && self.has_bug(Mutant::CompactsBeforeDurable);
-        if (replacement.max(self.vote_token) <= upto || early) && needed > self.compacted {
+        let is_durable = replacement.max(self.vote_token) <= upto;
+        mutant! { let is_durable = is_durable || wrong::compacts_early(self, needed, upto) }
+        if is_durable && needed > self.compacted {
             self.compacted = needed;
             out.push(Effect::Compact { before: needed });
         }

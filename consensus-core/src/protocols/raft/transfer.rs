@@ -19,17 +19,18 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Raft,
     fitness::HUNG_TIMEOUTS,
     leader::Leader,
     message::{Message, Payload, Term},
-    mutant::Mutant,
     state::State,
     timer::TimedOut,
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         error::{SubmitError, TransferError},
         log::Index,
@@ -123,6 +124,7 @@ impl Leader {
     }
 
     /// Refuses commands during a transfer to `to`. The client must send them to the next leader.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn refuse_during_transfer(
         &mut self,
         state: &mut State,
@@ -130,11 +132,7 @@ impl Leader {
         submissions: Vec<Submission>,
         out: &mut Effects<Raft>,
     ) {
-        if state.has_bug(Mutant::TransferTakesRefused) {
-            let commands =
-                submissions.iter().map(|submission| Payload::Command(submission.command.clone()));
-            self.append(state, commands.collect(), out);
-        }
+        mutant! { wrong::transfer_takes_refused(state, self, &submissions, out) }
         for Submission { ticket, .. } in submissions {
             out.push(Effect::Answer { ticket, error: SubmitError::Transferring { to } });
         }
@@ -336,9 +334,7 @@ impl Leader {
             let error = TransferError::Aborted { to }.into();
             out.push(Effect::Answer { ticket, error });
         }
-        if state.has_bug(Mutant::LeaseAfterAbortedTransfer) {
-            state.handover.lease_blocked_until = Index::ZERO;
-        }
+        mutant! { wrong::lease_after_aborted_transfer(state) }
         if state.handover.lease_blocked_until > state.log.last_index() {
             // A late order to campaign then no longer matches the end of the follower's log.
             self.append(state, vec![Payload::NoOp], out);

@@ -3,9 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Mutant, Region, RegionMap, ReplicaId};
 use crate::{
-    base::sorted::SortedMap,
+    base::{bug_switch::mutant, sorted::SortedMap},
     contract::{
         membership::{
             Membership,
@@ -26,7 +28,7 @@ pub struct LocalReplica {
     pub generation: u32,
     /// The founders of the group, if this replica is one of them.
     first: Vec<ReplicaId>,
-    is_deleted: bool,
+    pub(super) is_deleted: bool,
 }
 
 impl LocalReplica {
@@ -104,21 +106,14 @@ impl LocalReplicas {
             return was_removed.then(|| local.tombstone());
         };
 
-        let is_new = local.is_none_or(|local| {
-            local.generation < listed.generation
-                || (local.is_deleted && map.bugs.has(Mutant::NoTombstone))
-        });
+        mutant! { let local = wrong::no_tombstone(map, local) }
+        let is_new = local.is_none_or(|local| local.generation < listed.generation);
         if !is_new {
             return None;
         }
         // Only founders start with a membership. A later replica waits until the leader adds it.
-        let first = if region.first.contains(&listed) {
-            region.first.clone()
-        } else if map.bugs.has(Mutant::JoinerFounds) {
-            region.wanted().collect()
-        } else {
-            Vec::new()
-        };
+        let first = if region.first.contains(&listed) { region.first.clone() } else { Vec::new() };
+        mutant! { let first = wrong::joiner_founds(map, region, first) }
         Some(LocalReplica { generation: listed.generation, first, is_deleted: false })
     }
 }

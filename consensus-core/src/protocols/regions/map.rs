@@ -4,9 +4,14 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Mutant, ReplicaId, replica_id::GENERATION_MAX};
 use crate::{
-    base::{bug_switch::Bugs, sorted::SortedMap},
+    base::{
+        bug_switch::{Bugs, mutant},
+        sorted::SortedMap,
+    },
     contract::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
@@ -469,14 +474,12 @@ impl RegionMap {
         region.generation += 1;
         if let Some(node) = change.to {
             // The new generation gives the replica an id that no earlier one on this node has had.
-            let generation =
-                if self.bugs.has(Mutant::GenerationReused) { 1 } else { region.generation };
+            let generation = region.generation;
+            mutant! { let generation = wrong::generation_reused(self.bugs, generation) }
             region.replicas.push(ReplicaId { node, generation });
         }
         region.moving = Some(change);
-        if self.bugs.has(Mutant::DroppedBeforeRemoval) {
-            region.replicas = region.wanted().collect();
-        }
+        mutant! { wrong::dropped_before_removal(self.bugs, region) }
     }
 
     /// Replaces the move of a region by the opposite one. Just forgetting the move would not do,

@@ -20,6 +20,8 @@ mod replica_id;
 mod report;
 mod splits;
 mod steps;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use driver::{Action, Driver, Limits};
 pub use local::{LocalReplica, LocalReplicas};

@@ -6,13 +6,15 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     event::Op,
     graph::StepId,
     mutant::Mutant,
     record::{Age, Epoch, Place},
 };
-use crate::base::bug_switch::Bugs;
+use crate::base::bug_switch::{Bugs, mutant};
 
 /// The id of a saga. It is unique among all sagas that its coordinator ever runs.
 #[derive(
@@ -148,6 +150,64 @@ pub struct Row {
     pub undo: Progress,
 }
 
+impl Row {
+    /// Decides about a request to execute the step.
+    fn admit_action(&mut self, round: u32, bugs: Bugs<Mutant>) -> Admission {
+        if self.undo != Progress::Absent && !bugs.has(Mutant::ActionAfterUndo) {
+            return Admission::Sealed;
+        }
+        if round > self.round {
+            self.round = round;
+            self.action = Progress::Absent;
+        }
+        match &self.action {
+            Progress::Answered(answer) => Admission::Replay(answer.clone()),
+            Progress::Running => Admission::Busy,
+            Progress::Absent => {
+                self.action = Progress::Running;
+                Admission::Run(None)
+            }
+        }
+    }
+
+    /// Decides about a request to undo the step.
+    fn admit_undo(&mut self, round: u32, bugs: Bugs<Mutant>) -> Admission {
+        self.enter_undo_round(round);
+        match &self.undo {
+            Progress::Answered(answer) => Admission::Replay(answer.clone()),
+            Progress::Running => Admission::Busy,
+            Progress::Absent => self.begin_undo(bugs),
+        }
+    }
+
+    /// Notes the round of a request to undo. A later round may repeat an undo that was rejected.
+    pub(super) fn enter_undo_round(&mut self, round: u32) {
+        if round > self.undo_round {
+            self.undo_round = round;
+            if matches!(self.undo, Progress::Answered(Answer::Rejected(_))) {
+                self.undo = Progress::Absent;
+            }
+        }
+    }
+
+    pub(super) fn begin_undo(&mut self, bugs: Bugs<Mutant>) -> Admission {
+        let output = match &self.action {
+            // The step is still being executed, so it is not known yet what must be undone.
+            Progress::Running => return Admission::Busy,
+            Progress::Answered(Answer::Done(output)) => Some(output.clone()),
+            Progress::Absent | Progress::Answered(Answer::Rejected(_)) => None,
+        };
+        if output.is_none() && !bugs.has(Mutant::UndoOfNothing) {
+            // The step has changed nothing, and later requests for it are refused.
+            let nothing = Answer::Done(Bytes::new());
+            self.undo = Progress::Answered(nothing.clone());
+            return Admission::Replay(nothing);
+        }
+        self.undo = Progress::Running;
+        Admission::Run(output)
+    }
+}
+
 /// The latest information that a participant has received from a coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
@@ -239,63 +299,11 @@ impl Barrier {
         if of.age.place < heard.oldest {
             return Admission::Sealed;
         }
-        let unguarded = self.bugs.has(Mutant::NoBarrier);
-        let bugs = self.bugs;
         let row = self.rows.entry(of.row()).or_default();
+        mutant! { if let Some(verdict) = wrong::no_barrier(self.bugs, row, key) { return verdict } }
         match key.op {
-            Op::Action => {
-                if row.undo != Progress::Absent && !bugs.has(Mutant::ActionAfterUndo) && !unguarded
-                {
-                    return Admission::Sealed;
-                }
-                if key.round > row.round {
-                    row.round = key.round;
-                    row.action = Progress::Absent;
-                }
-                match &row.action {
-                    Progress::Answered(answer) if !unguarded => Admission::Replay(answer.clone()),
-                    Progress::Running if !unguarded => Admission::Busy,
-                    Progress::Absent | Progress::Running | Progress::Answered(_) => {
-                        row.action = Progress::Running;
-                        Admission::Run(None)
-                    }
-                }
-            }
-            Op::Undo => {
-                if key.round > row.undo_round {
-                    row.undo_round = key.round;
-                    if matches!(row.undo, Progress::Answered(Answer::Rejected(_))) {
-                        row.undo = Progress::Absent;
-                    }
-                }
-                match &row.undo {
-                    Progress::Answered(answer) if !unguarded => {
-                        return Admission::Replay(answer.clone());
-                    }
-                    Progress::Running if !unguarded => return Admission::Busy,
-                    Progress::Absent | Progress::Running | Progress::Answered(_) => {}
-                }
-                match &row.action {
-                    // The step is still being executed, so it is not known yet what must be undone.
-                    Progress::Running => Admission::Busy,
-                    Progress::Answered(Answer::Done(output)) => {
-                        row.undo = Progress::Running;
-                        Admission::Run(Some(output.clone()))
-                    }
-                    Progress::Absent | Progress::Answered(Answer::Rejected(_))
-                        if bugs.has(Mutant::UndoOfNothing) || unguarded =>
-                    {
-                        row.undo = Progress::Running;
-                        Admission::Run(None)
-                    }
-                    // The step has changed nothing, and later requests for it are refused.
-                    Progress::Absent | Progress::Answered(Answer::Rejected(_)) => {
-                        let nothing = Answer::Done(Bytes::new());
-                        row.undo = Progress::Answered(nothing.clone());
-                        Admission::Replay(nothing)
-                    }
-                }
-            }
+            Op::Action => row.admit_action(key.round, self.bugs),
+            Op::Undo => row.admit_undo(key.round, self.bugs),
         }
     }
 
@@ -326,8 +334,7 @@ impl Barrier {
 
     /// Removes the steps of all sagas before a position. These sagas have ended.
     fn remove_before(&mut self, coordinator: CoordinatorId, before: Place) {
-        let before =
-            if self.bugs.has(Mutant::BarrierForgetsOldest) { before.next() } else { before };
+        mutant! { let before = wrong::barrier_forgets_oldest(self.bugs, before) }
         let ended = (coordinator, Place::default(), 0)..(coordinator, before, 0);
         self.rows.extract_if(ended, |_, _| true).for_each(drop);
     }

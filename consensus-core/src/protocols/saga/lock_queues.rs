@@ -11,16 +11,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{barrier::SagaId, mutant::Mutant};
-use crate::base::bug_switch::Bugs;
+use crate::base::bug_switch::{Bugs, mutant};
 
 /// The queue of each key. The first saga in a queue holds the key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct LockQueues {
     queues: BTreeMap<String, VecDeque<SagaId>>,
-    keys: BTreeMap<SagaId, BTreeSet<String>>,
+    pub(super) keys: BTreeMap<SagaId, BTreeSet<String>>,
     #[serde(skip)]
-    bugs: Bugs<Mutant>,
+    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl LockQueues {
@@ -51,15 +53,9 @@ impl LockQueues {
     pub(super) fn waits_for(&self, saga: SagaId) -> Option<(&str, SagaId)> {
         let keys = self.keys.get(&saga)?;
         // Every saga ahead in the queue counts, even if it waits for another key itself (29).
-        let counts =
-            |other: &SagaId| !self.bugs.has(Mutant::Overtakes) || self.is_first_for_all(*other);
-        keys.iter().find_map(|key| Some((key.as_str(), self.ahead(saga, key).find(counts)?)))
-    }
-
-    /// Returns whether a saga is the first in the queues of all its keys.
-    fn is_first_for_all(&self, saga: SagaId) -> bool {
-        let mut keys = self.keys.get(&saga).into_iter().flatten();
-        keys.all(|key| self.ahead(saga, key).next().is_none())
+        let ahead = |key| self.ahead(saga, key);
+        mutant! { let ahead = |key| ahead(key).filter(|other| !wrong::overtakes(self, *other)) }
+        keys.iter().find_map(|key| Some((key.as_str(), ahead(key).next()?)))
     }
 
     /// Returns all sagas that are ahead of a saga in the queues of its keys.
@@ -69,7 +65,7 @@ impl LockQueues {
     }
 
     /// Returns the sagas that are ahead of a saga in the queue of a key.
-    fn ahead(&self, saga: SagaId, key: &str) -> impl Iterator<Item = SagaId> {
+    pub(super) fn ahead(&self, saga: SagaId, key: &str) -> impl Iterator<Item = SagaId> {
         let queue = self.queues.get(key).into_iter().flatten();
         queue.copied().take_while(move |other| *other != saga)
     }

@@ -37,6 +37,8 @@ mod planner;
 mod record;
 mod retry;
 mod state;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use barrier::{
     Admission, Answer, Barrier, CoordinatorId, EffectKey, Heard, NoEffectKey, Progress, Recalled,

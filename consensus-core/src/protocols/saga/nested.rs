@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     barrier::{EffectKey, SagaId},
     event::Op,
@@ -18,7 +20,7 @@ use super::{
     mutant::Mutant,
     record::{Entry, Epoch, Order, Record},
 };
-use crate::base::bug_switch::Bugs;
+use crate::base::bug_switch::{Bugs, mutant};
 
 impl SagaId {
     /// Returns the id of the saga that executes a step. It is the same for all attempts and all
@@ -117,7 +119,7 @@ pub struct NestedSagas {
     /// gets the same error.
     refused: BTreeMap<SagaId, BTreeMap<SagaId, StartError>>,
     #[serde(skip)]
-    bugs: Bugs<Mutant>,
+    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl NestedSagas {
@@ -214,9 +216,7 @@ impl NestedSagas {
     /// arrives while the step is being undone, or that comes from an executor that was replaced,
     /// must not start a saga.
     fn is_requested(&self, ledger: &Ledger, Parent { step: key, epoch }: Parent) -> bool {
-        if self.bugs.has(Mutant::BegunLate) {
-            return !ledger.log(key.saga).is_empty();
-        }
+        mutant! { if let Some(runs) = wrong::begun_late(self, ledger, key.saga) { return runs } }
         if epoch != ledger.epoch() {
             return false;
         }
@@ -272,7 +272,6 @@ impl NestedSagas {
         entry: Entry,
     ) -> Result<(), AppendError> {
         let revokes = matches!(entry.record, Record::Ordered { order: Order::Revoke, .. });
-        let undoes = matches!(entry.record, Record::Undone { .. });
         let before = ledger.log(saga).len();
         ledger.append(saga, entry)?;
         // The record was already in the log.
@@ -283,9 +282,7 @@ impl NestedSagas {
         if revokes && let Some(member) = self.members.get_mut(&saga) {
             member.has_ended = false;
         }
-        if undoes && self.bugs.has(Mutant::KeysFreedOnTheWayBack) {
-            self.release_keys(ledger, self.root(saga));
-        }
+        mutant! { wrong::keys_freed_on_the_way_back(self, ledger, saga) }
         Ok(())
     }
 
@@ -316,15 +313,13 @@ impl NestedSagas {
             if let Some(member) = self.members.get_mut(&saga) {
                 member.has_ended = true;
             }
-            if self.bugs.has(Mutant::KeysFreedByStep) {
-                self.release_keys(ledger, root);
-            }
+            mutant! { wrong::keys_freed_by_step(self, ledger, root) }
             return Ok(removed);
         }
         self.remove_tree(ledger, saga, epoch, &mut removed)?;
-        if !self.sizes.contains_key(&root)
-            || (saga == root && self.bugs.has(Mutant::KeysFreedByAbandoning))
-        {
+        let is_last = !self.sizes.contains_key(&root);
+        mutant! { let is_last = is_last || wrong::keys_freed_by_abandoning(self.bugs, saga, root) }
+        if is_last {
             self.release_keys(ledger, root);
         }
         Ok(removed)
@@ -364,14 +359,14 @@ impl NestedSagas {
     }
 
     /// Releases the keys of a family, and begins the sagas that waited for them.
-    fn release_keys(&mut self, ledger: &mut Ledger, root: SagaId) {
+    pub(super) fn release_keys(&mut self, ledger: &mut Ledger, root: SagaId) {
         for freed in self.queues.leave(root) {
             self.begin_waiting(ledger, freed);
         }
     }
 
     /// Returns the root saga, which holds the keys of this saga.
-    fn root(&self, saga: SagaId) -> SagaId {
+    pub(super) fn root(&self, saga: SagaId) -> SagaId {
         self.members.get(&saga).map_or(saga, |member| member.root)
     }
 

@@ -16,8 +16,6 @@ pub(crate) struct Pause {
     longest: Duration,
     attempts: u32,
     draw: ChaCha8Rng,
-    /// Whether a known bug makes all pauses equal.
-    is_fixed: bool,
 }
 
 impl Pause {
@@ -25,13 +23,7 @@ impl Pause {
     pub(crate) fn new(seed: u64, seat: RoleId, shortest: Duration, longest: Duration) -> Self {
         let mut draw = ChaCha8Rng::seed_from_u64(seed);
         draw.set_stream(u64::from(seat.0));
-        Self { shortest, longest, attempts: 0, draw, is_fixed: false }
-    }
-
-    /// Makes all pauses equal if `is_fixed`, for a known bug.
-    pub(crate) fn fixed(mut self, is_fixed: bool) -> Self {
-        self.is_fixed = is_fixed;
-        self
+        Self { shortest, longest, attempts: 0, draw }
     }
 
     /// Draws the next pause: the shortest pause plus a random time. The range of the random time
@@ -42,7 +34,7 @@ impl Pause {
         let spread = self.shortest.saturating_mul(doubled).min(most);
         self.attempts = self.attempts.saturating_add(1);
         let jitter = self.draw.next_u64() % (spread.as_nanos() as u64).max(1);
-        if self.is_fixed { self.shortest } else { self.shortest + Duration::from_nanos(jitter) }
+        self.shortest + Duration::from_nanos(jitter)
     }
 
     /// Starts again with short pauses.

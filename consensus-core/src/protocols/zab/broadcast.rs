@@ -2,9 +2,12 @@
 
 use std::hash::{Hash, Hasher};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Message, State, Zab, Zxid, mutant::Mutant};
 use crate::{
     base::{
+        bug_switch::mutant,
         node_mutant::Mutant as NodeMutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
@@ -86,8 +89,7 @@ impl Broadcast {
         last: Zxid,
         out: &mut Effects<Zab>,
     ) {
-        let is_left_out = state.has_bug(Mutant::LateFollowerLeftOut) && last.epoch > 0;
-        if !is_left_out {
+        if !(state.has_bug(Mutant::LateFollowerLeftOut) && last.epoch > 0) {
             self.connected.insert(from);
         }
         state.log.wake(now);
@@ -193,5 +195,6 @@ fn common_prefix(state: &State, follower: NodeId, last: Zxid) -> Index {
         "diff"
     };
     tracing::debug!(%follower, %last, %index, method, "synchronizes a follower");
-    if state.has_bug(Mutant::DiffAcrossGap) { index.max(log.base()) } else { index }
+    mutant! { let index = wrong::diff_across_gap(state, index) }
+    index
 }

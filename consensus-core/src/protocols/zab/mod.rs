@@ -31,9 +31,10 @@ mod leading;
 mod log_protocol;
 mod looking;
 mod message;
-#[cfg_attr(not(feature = "mutants"), expect(dead_code, reason = "some stand for bugs of Raft"))]
 mod mutant;
 mod state;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::hash::{Hash, Hasher};
 
@@ -44,12 +45,10 @@ pub use looking::Looking;
 pub use message::{Message, Notification, Record, Standing, Vote, Zxid};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-use mutant::Mutant;
 pub use state::{Config, State};
 
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         process::{Effects, Input, Process, Status, Token},
@@ -135,8 +134,8 @@ impl Seated for Zab {
             return None;
         };
         let is_new = *epoch >= state.epoch() && state.followed != Some(*from);
-        let is_ignored = state.has_bug(Mutant::EstablishedLeaderIgnored) && state.round > 2;
-        if !is_new || is_ignored {
+        mutant! { if wrong::established_leader_ignored(state) { return None } }
+        if !is_new {
             return None;
         }
         Some(Following::new(state, now, *from).into())

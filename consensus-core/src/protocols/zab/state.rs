@@ -2,18 +2,23 @@
 
 use std::hash::{Hash, Hasher};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Message, Notification, Record, Standing, Vote, Zab, Zxid, mutant::Mutant};
 use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{
+        bug_switch::{Bugs, mutant},
+        node_mutant::Mutant as NodeMutant,
+        time::Time,
+    },
     contract::{
         error::RecoverError,
         log::Index,
         membership::voters::NodeId,
         process::{Effect, Effects, Input, Ticket, Token},
-        snapshots::Report,
     },
     protocols::{
-        raft::{self, Payload, Raft, Term},
+        raft::{self, Raft, Term},
         tail::{HasTail, Tail},
     },
     storage::snapshot::Order,
@@ -136,20 +141,11 @@ impl State {
         self.route
     }
 
-    /// Returns the zxid of the last entry, by which elections and discovery compare histories. The
-    /// branches only inject known bugs, which the tests must detect.
+    /// Returns the zxid of the last entry, by which elections and discovery compare histories.
     pub(super) fn last(&self) -> Zxid {
         let log = self.log.log();
-        let mut last = Zxid { epoch: log.last_term().0, counter: log.last_index() };
-        if self.has_bug(Mutant::EpochAheadOfHistory) {
-            last.epoch = self.epoch();
-        } else if self.has_bug(Mutant::CurrentEpochIgnored) {
-            let entries = log.from(Index::ZERO);
-            let last_proposal = entries.iter().rfind(|entry| entry.payload != Payload::NoOp);
-            last.epoch = last_proposal.map_or(0, |entry| entry.term.0);
-        } else if self.has_bug(Mutant::CounterWraps) {
-            last.counter.0 &= u64::from(u32::MAX);
-        }
+        let last = Zxid { epoch: log.last_term().0, counter: log.last_index() };
+        mutant! { let last = wrong::last_zxid(self, last) }
         last
     }
 
@@ -204,7 +200,7 @@ impl State {
 
     /// Sends a message once the accepted epoch and the history are durable (ZAB-P12).
     pub(super) fn promise(&self, to: NodeId, message: Message, out: &mut Effects<Zab>) {
-        let after = if self.has_bug(Mutant::EpochNotDurable) { None } else { self.log.barrier() };
+        let after = self.log.barrier().filter(|_| !self.has_bug(Mutant::EpochNotDurable));
         out.push(Effect::Send { to: self.log.config().peer(to), message, after });
     }
 
@@ -240,15 +236,7 @@ impl State {
         input: Input<Raft>,
         out: &mut Effects<Zab>,
     ) -> bool {
-        // This injects a known bug of ZooKeeper, which the tests must detect.
-        if let Input::Snapshot(Report::Saved(saved)) = &input
-            && self.has_bug(Mutant::SnapshotPreventsStart)
-        {
-            assert!(
-                saved.cut.term <= self.last().epoch,
-                "the current epoch is older than the snapshot"
-            );
-        }
+        mutant! { wrong::snapshot_prevents_start(self, &input) }
         let has_risen = self.log.step_without_leader(now, input, &mut self.effects);
         self.flush(out);
         has_risen

@@ -5,6 +5,8 @@
 
 mod digest;
 mod mutant;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +16,10 @@ pub use self::mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 use self::mutant::Mutant;
 use crate::{
-    base::{bug_switch::Bugs, sorted::SortedMap},
+    base::{
+        bug_switch::{Bugs, mutant},
+        sorted::SortedMap,
+    },
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -79,8 +84,8 @@ impl Reports {
                     || self.bugs.has(Mutant::OtherSchemaCompared)
             })
         };
-        let needed =
-            if self.bugs.has(Mutant::MinorityDecides) { 1 } else { voters().count() / 2 + 1 };
+        let needed = voters().count() / 2 + 1;
+        mutant! { let needed = wrong::minority_decides(self.bugs, needed) }
         let differences = |other: &Report| own.digest.differences(&other.digest);
         let votes_for =
             |candidate: &Report| comparable().filter(|report| *report == candidate).count();

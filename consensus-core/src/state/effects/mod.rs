@@ -19,6 +19,8 @@ pub(crate) mod sinks;
 mod tables;
 mod timer_rows;
 mod timers;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub(crate) use context::Collected;
 pub use context::{KeyTarget, Recipient, Sink, Target};

@@ -10,13 +10,15 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Collected, EXAMINED_MAX, EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers,
     moves::SpanNumbers,
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         codec::{DecodeError, from_compact, to_compact},
         time::WallTime,
     },
@@ -128,8 +130,8 @@ impl Tables {
 
     /// Returns the name under which the deliveries of a group to the recipient of `message` are noted.
     pub(crate) fn sender(&self, from: GroupId, message: &Item) -> String {
-        let from = if self.bugs.has(Mutant::SendersShareRevision) { 0 } else { from.0 };
-        format!("{from:x} {}", message.name_text())
+        mutant! { let from = wrong::senders_share_revision(self.bugs, from) }
+        format!("{:x} {}", from.0, message.name_text())
     }
 
     /// Returns the revision up to which all messages of a sender were applied.
@@ -189,7 +191,8 @@ impl Tables {
     /// before the command, so that the command can itself cancel the timer or set it again.
     pub(crate) fn begin_firing(&mut self, timer: &Item, now: WallTime) -> bool {
         if !self.timers.contains(timer) {
-            return self.bugs.has(Mutant::CancelledTimerFires);
+            mutant! { if wrong::cancelled_timer_fires(self.bugs) { return true } }
+            return false;
         }
         if let Some(period) = timer.period() {
             // The timer keeps its rhythm, and skips the periods that it has missed.
@@ -386,12 +389,7 @@ impl Tables {
         let mut buffer = Vec::new();
         let (numbers, prepared) = from_compact(read_block(&mut input, &mut buffer)?, "effects")?;
         self.numbers = numbers;
-        if self.bugs.has(Mutant::DroppedEventsForgotten) {
-            self.numbers.dropped = 0;
-        }
-        if self.bugs.has(Mutant::DeliveriesForgotten) {
-            self.numbers.delivered.clear();
-        }
+        mutant! { wrong::forget_numbers(self.bugs, &mut self.numbers) }
         while input.limit() > 0 {
             let item = Item::read(read_block(&mut input, &mut buffer)?)?;
             match item.kind() {

@@ -249,12 +249,7 @@ impl<E> Reader<'_, E> {
         let Some(table) = indexes.tables.iter().find(is_requested) else {
             return Ok(LookupAnswer::Refused(Refusal::OtherRelease));
         };
-        if table.unbuilt_from.is_some() && !self.bugs.has(NodeMutant::UnbuiltIndexAnswers) {
-            return Ok(LookupAnswer::Refused(Refusal::Building));
-        }
-        if let Some(refusal) = table.refusal(self.is_covered)
-            && !self.bugs.has(NodeMutant::LookupIgnoresFailure)
-        {
+        if let Some(refusal) = self.refusal_by(table) {
             return Ok(LookupAnswer::Refused(refusal));
         }
         let Lookup { wanted, unread, order, .. } = self.lookup;
@@ -262,6 +257,14 @@ impl<E> Reader<'_, E> {
         let may_repeat_keys = table.definition.is_multi_valued && !wanted.is_single_value();
         let page = self.page(&mut table.entries.range(start, end, *order), may_repeat_keys)?;
         Ok(LookupAnswer::Page(page))
+    }
+
+    /// Returns why an index may lack entries that the lookup asks for, or have wrong ones.
+    fn refusal_by(&self, table: &Table) -> Option<Refusal> {
+        if table.unbuilt_from.is_some() && !self.bugs.has(NodeMutant::UnbuiltIndexAnswers) {
+            return Some(Refusal::Building);
+        }
+        table.refusal(self.is_covered).filter(|_| !self.bugs.has(NodeMutant::LookupIgnoresFailure))
     }
 
     /// Lists or counts the first of `entries`. Listed keys, bytes and examined keys are limited, so

@@ -4,8 +4,10 @@
 use bytes::Bytes;
 
 use super::Releases;
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::codec::Decode,
+    base::{bug_switch::mutant, codec::Decode},
     contract::membership::{Membership, voters::NodeId},
     state::{
         effects::EffectCommand,
@@ -156,9 +158,8 @@ impl Releases {
                 membership.voters().voters().filter(|voter| !membership.is_witness(*voter));
             return self.successor(here, voters, is_reached).map(Duty::HandOver);
         }
-        let is_early = replica.bugs().has(Mutant::RaisedTooEarly);
-        let members =
-            members_with_commands(membership).filter(|member| !is_early || *member == here);
+        let members = members_with_commands(membership);
+        mutant! { let members = wrong::raised_too_early(replica.bugs(), here, members) }
         if !self.prefers_to_wait()
             && let Some(raise) = self.raise(here, replica.versions(), members)
         {

@@ -35,6 +35,8 @@
 
 pub(crate) mod absent;
 mod duties;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -17,11 +17,13 @@
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     AnyState, Commands, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Mutant, Rejection, Replica,
     Reply, StopReason, group_command::MARK, put_reply,
 };
-use crate::base::codec::DecodeError;
+use crate::base::{bug_switch::mutant, codec::DecodeError};
 
 /// The first version of the framework in which groups accept batches.
 pub const BATCHES_FROM: u32 = 3;
@@ -249,8 +251,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             };
             match result {
                 Ok(()) => {}
-                Err(Rejection::Locked) if self.bugs.has(Mutant::BatchPassesLock) => continue,
-                Err(Rejection::Locked) => break,
+                Err(Rejection::Locked) => {
+                    mutant! { if wrong::batch_passes_lock(self.bugs) { continue } }
+                    break;
+                }
                 Err(rejection) => replies.push(rejection.tag()),
             }
             executed += 1;

@@ -5,9 +5,13 @@ use std::{borrow::Cow, mem};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{AnyState, Cause, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason};
 use crate::{
-    base::{codec::to_compact, node_mutant::Mutant as NodeMutant, time::WallTime},
+    base::{
+        bug_switch::mutant, codec::to_compact, node_mutant::Mutant as NodeMutant, time::WallTime,
+    },
     contract::process::GroupId,
     state::{
         effects::{
@@ -304,13 +308,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // If the key has moved, its message is not gone, but in another region.
         self.check_operation(command, true)?;
         let (key, _) = split_key(command).filter(|_| self.state_type.is_family).unwrap_or_default();
-        // After a merge, the revision may be that of another key's message. The revisions of one
-        // key never repeat, so a reply stays valid wherever its key goes.
-        let is_awaited = self.effects.outbox.find(revision).is_some_and(|message| {
-            message.kind() == Kind::SinkMessage
-                && (message.key() == key || self.node_bugs.has(NodeMutant::ReplyIgnoresKey))
-        });
-        if !is_awaited && !self.node_bugs.has(NodeMutant::ReplyAppliedAgain) {
+        if !self.awaits_reply(revision, key) && !self.node_bugs.has(NodeMutant::ReplyAppliedAgain) {
             return Ok(true);
         }
         // A run refuses no report, and the refused signals of one run must not stop the others.
@@ -319,16 +317,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Ok(false);
         }
         let reply = Item::new(Kind::Message, self.now, key, &[], command);
-        match self.execute_message(&reply) {
-            Ok(Some(refusal)) if !self.node_bugs.has(NodeMutant::RefusedReplyLost) => {
-                self.store_dead_letter(&reply, &refusal);
-            }
-            Ok(_) => {}
-            Err(_) if self.node_bugs.has(NodeMutant::LockedReplyLost) => {}
-            Err(locked) => return Err(locked),
+        let outcome = self.execute_message(&reply);
+        mutant! { let outcome = wrong::reply_lost(self.node_bugs, outcome) }
+        if let Some(refusal) = outcome? {
+            self.store_dead_letter(&reply, &refusal);
         }
         self.effects.outbox.remove_revision(revision);
         Ok(true)
+    }
+
+    /// Returns whether the outbox still has the message to a sink that a reply answers.
+    fn awaits_reply(&self, revision: u64, key: &[u8]) -> bool {
+        let Some(message) = self.effects.outbox.find(revision) else { return false };
+        // After a merge, the revision may be that of another key's message. The revisions of one
+        // key never repeat, so a reply stays valid wherever its key goes.
+        let is_of_key = message.key() == key || self.node_bugs.has(NodeMutant::ReplyIgnoresKey);
+        message.kind() == Kind::SinkMessage && is_of_key
     }
 
     /// Applies a dead letter again, which is a message that its receiver has refused. Returns true
@@ -400,12 +404,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             if DEAD_LETTERS_LIMIT.is_reached_by(&self.effects.dead_letters) {
                 break;
             }
-            match self.execute_message(message) {
-                Ok(Some(refusal)) if !self.bugs.has(Mutant::RefusedMessageLost) => {
-                    self.store_dead_letter(message, &refusal);
-                }
-                Ok(_) => {}
-                Err(_) if self.bugs.has(Mutant::DeliveryPassesLock) => {}
+            let outcome = self.execute_message(message);
+            mutant! { let outcome = wrong::message_lost(self.bugs, outcome) }
+            match outcome {
+                Ok(None) => {}
+                Ok(Some(refusal)) => self.store_dead_letter(message, &refusal),
                 Err(_) => break,
             }
             last = message.revision();

@@ -24,6 +24,8 @@ use std::{
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Rejection, Reply,
     key_log::Record,
@@ -34,7 +36,7 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u64, take_u128},
         time::WallTime,
     },
@@ -112,7 +114,7 @@ impl Keys {
         }
     }
 
-    fn remove_oldest(&mut self) {
+    pub(super) fn remove_oldest(&mut self) {
         let Some((number, _)) = self.log.iter().next() else { return };
         self.log.expire_before(number + 1);
         self.take_long_reply(number);
@@ -193,11 +195,8 @@ impl Keys {
         while self.long_bytes > LONG_REPLIES_BYTES_MAX
             && let Some(&oldest) = self.long_replies.keys().next()
         {
-            if self.bugs.has(Mutant::KeyGoesWithReply) {
-                self.remove_oldest()
-            } else {
-                self.take_long_reply(oldest)
-            }
+            mutant! { if wrong::key_goes_with_reply(self) { continue } }
+            self.take_long_reply(oldest);
         }
     }
 

@@ -51,6 +51,8 @@ mod transaction_keys;
 mod transactions;
 mod typed;
 mod voter_clocks;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
@@ -102,7 +104,11 @@ use self::{
     sessions::{RequestCheck, Sessions},
 };
 use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::WallTime},
+    base::{
+        bug_switch::{Bugs, mutant},
+        node_mutant::Mutant as NodeMutant,
+        time::WallTime,
+    },
     contract::{
         log::{Decided, Index},
         process::GroupId,
@@ -436,11 +442,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         let (envelope, read) = match self.read(command, decoded) {
             Ok(read) => read,
-            Err(_) if self.bugs.has(Mutant::UnreadableSkipped) => {
-                self.applied = decided.index;
-                return Some(Err(Rejection::Malformed));
-            }
             Err(reason) => {
+                mutant! { if let Some(reply) = wrong::skip_entry(self) { return Some(reply) } }
                 self.stopped = Some(Box::new(Stopped { index: decided.index, reason }));
                 return None;
             }
@@ -453,20 +456,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // Time in the log never goes back, even if the clocks of the nodes that stamped the entries
         // differ.
         self.now = self.now.max(envelope.at);
-        if self.bugs.has(Mutant::TimeGoesBack) {
-            self.now = envelope.at;
-        }
-        self.transactions.expire(self.now);
-        let is_from_other_node = decided.ticket.is_none();
-        Some(match envelope.body {
+        mutant! { wrong::on_new_time(self, envelope.at) }
+        Some(self.apply_body(decided, envelope.body, read))
+    }
+
+    /// Opens a session, or executes a command unless its session or its key shows it as a repeat.
+    fn apply_body(&mut self, decided: &Decided, body: BodyRef<'_>, read: Read) -> Reply {
+        mutant! { let unguarded = wrong::sessions_not_replicated(self.bugs, decided, &body) }
+        mutant! { if let Some(command) = unguarded { return wrong::execute(self, read, command) } }
+        match body {
             BodyRef::Open => {
                 let session = self.sessions.open(decided.index, self.now);
                 Ok(Bytes::copy_from_slice(&session.0.to_le_bytes()))
-            }
-            BodyRef::InSession { command, .. }
-                if is_from_other_node && self.bugs.has(Mutant::SessionsNotReplicated) =>
-            {
-                self.execute(read, command)
             }
             BodyRef::InSession { session, request, low, command } => {
                 self.apply_in_session(session, request, low, command, read)
@@ -474,7 +475,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             BodyRef::Keyed { key, digest, command } => {
                 self.apply_keyed(key, digest, command, |replica| replica.execute(read, command))
             }
-        })
+        }
     }
 
     /// Reads an entry that will be applied later, because it may be a [`GroupCommand::PassOver`],
@@ -510,17 +511,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match self.sessions.check(session, request, low, command, self.now) {
             RequestCheck::Fresh => {
                 let reply = self.execute(read, command);
-                let forgets = self.bugs.has(Mutant::PanicForgotten);
-                let is_forgotten = match reply {
-                    Err(Rejection::Panicked) => forgets,
-                    // The command has changed nothing, and is sent again.
-                    Err(Rejection::Locked) => true,
-                    Err(Rejection::Moved) => {
-                        self.hand_over_bugs.has(HandOverMutant::MovedNotStored)
-                    }
-                    _ => false,
-                };
-                if !is_forgotten {
+                mutant! { if wrong::forgets_reply(self, &reply) { return reply } }
+                // A locked command has changed nothing, and is sent again.
+                if !matches!(reply, Err(Rejection::Locked)) {
                     self.sessions.remember(session, request, command, reply.clone());
                 }
                 reply
@@ -569,11 +562,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         self.transactions
             .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
-        let version = if self.bugs.has(Mutant::OwnVersionUsed) {
-            self.program.version()
-        } else {
-            self.versions.program
-        };
+        let version = self.versions.program;
+        mutant! { let version = wrong::own_version_used(self, version) }
         let mut cx = Cx::new(self.group, self.seen_index(), self.now).with_version(version);
         cx.collected.counter = self.counter();
         cx.collected.arrival = self.effects.arrival;

@@ -23,6 +23,8 @@ use std::{
 use bytes::Bytes;
 use rmp_serde::decode::Error;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     AnyState, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
     group_command::{put_fields, take_fields},
@@ -32,6 +34,7 @@ use super::{
 };
 use crate::{
     base::{
+        bug_switch::mutant,
         codec::{
             DecodeError, from_compact, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes,
             take_u8, take_u32, take_u64, to_compact,
@@ -127,8 +130,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Writes the tables, preceded by their length. The keys may be too many for a buffer.
     fn write_tables(&self, out: &mut dyn Write) -> io::Result<()> {
         let [head, tail] = self.tables_around_keys();
-        let no_keys = Keys::default();
-        let keys = if self.bugs.has(Mutant::KeysNotSaved) { &no_keys } else { &self.keys };
+        let keys = &self.keys;
+        mutant! { let keys = wrong::keys_not_saved(self.bugs, keys) }
         let length = head.len() + keys.encoded_bytes() + tail.len();
         write_length_of_tables(length as u64, self.versions.framework, out)?;
         out.write_all(&head)?;
@@ -142,11 +145,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_u64(&mut tables, self.group.0);
         put_u64(&mut tables, self.applied.0);
         put_u64(&mut tables, self.now.0);
-        if !self.bugs.has(Mutant::SessionsNotSaved) {
-            self.sessions.put(&mut tables);
-        } else {
-            put_u32(&mut tables, 0);
-        }
+        let sessions = &self.sessions;
+        mutant! { let sessions = wrong::sessions_not_saved(self.bugs, sessions) }
+        sessions.put(&mut tables);
         self.put_versions(&mut tail);
         [tables, tail]
     }

@@ -13,6 +13,8 @@ use std::{
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Rejection, Reply, RequestId, SessionId,
     mutant::Mutant,
@@ -20,7 +22,7 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         codec::{DecodeError, put_all, put_u64, take_all, take_u64},
         time::WallTime,
     },
@@ -42,17 +44,18 @@ pub const SESSION_WINDOW: u64 = 16_384;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sessions {
     table: BTreeMap<SessionId, Session>,
+    #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
     pub(super) bugs: Bugs<Mutant>,
 }
 
 #[derive(Clone, Debug)]
-struct Session {
-    last_active: WallTime,
+pub(super) struct Session {
+    pub(super) last_active: WallTime,
     /// The client has acknowledged the replies to all requests below this one.
     low: RequestId,
     /// For each request from `low` on: a digest of its command, and its reply. `None` if it has not
     /// been executed.
-    replies: VecDeque<Option<(u64, Reply)>>,
+    pub(super) replies: VecDeque<Option<(u64, Reply)>>,
 }
 
 /// The result of checking a request against its session.
@@ -67,8 +70,25 @@ pub(super) enum RequestCheck {
 }
 
 impl Session {
-    fn new(now: WallTime) -> Self {
+    pub(super) fn new(now: WallTime) -> Self {
         Self { last_active: now, low: RequestId(1), replies: VecDeque::new() }
+    }
+
+    /// Looks a request up among those that the session has had.
+    fn check(&self, request: RequestId, command: &[u8]) -> RequestCheck {
+        if request < self.low {
+            return RequestCheck::Refused(Rejection::AlreadyAnswered);
+        }
+        let Some(position) = self.position(request) else {
+            return RequestCheck::Refused(Rejection::SessionWindow);
+        };
+        match self.replies.get(position).and_then(Option::as_ref) {
+            None => RequestCheck::Fresh,
+            Some((known, reply)) if *known == digest(command) => {
+                RequestCheck::Repeated(reply.clone())
+            }
+            Some(_) => RequestCheck::Refused(Rejection::RequestReused),
+        }
     }
 
     /// Returns the position of a request in `replies`; `None` beyond the window, or below `low`.
@@ -136,47 +156,24 @@ impl Sessions {
         command: &[u8],
         now: WallTime,
     ) -> RequestCheck {
-        let bugs = self.bugs;
         let Some(session) = self.table.get_mut(&id) else {
-            if bugs.has(Mutant::UnknownSessionExecuted) {
-                return RequestCheck::Fresh;
-            }
+            mutant! { if let Some(check) = wrong::unknown_session_executed(self) { return check } }
             return RequestCheck::Refused(Rejection::UnknownSession);
         };
+        mutant! { wrong::expired_session_revived(self.bugs, session, now) }
         if now.since(session.last_active) > SESSION_LIFETIME {
-            if !bugs.has(Mutant::ExpiredSessionRevived) {
-                self.table.remove(&id);
-                return RequestCheck::Refused(Rejection::UnknownSession);
-            }
-            *session = Session::new(now);
+            self.table.remove(&id);
+            return RequestCheck::Refused(Rejection::UnknownSession);
         }
 
         session.last_active = now;
         if low > session.low {
             session.acknowledge(low);
-            if bugs.has(Mutant::UnansweredReplyDropped)
-                && let Some(unanswered) = session.replies.front_mut()
-            {
-                *unanswered = None;
-            }
+            mutant! { wrong::unanswered_reply_dropped(self.bugs, session) }
         }
-        if request < session.low {
-            if bugs.has(Mutant::AcknowledgedRequestExecuted) {
-                return RequestCheck::Fresh;
-            }
-            return RequestCheck::Refused(Rejection::AlreadyAnswered);
-        }
-        let Some(position) = session.position(request) else {
-            return RequestCheck::Refused(Rejection::SessionWindow);
-        };
-        match session.replies.get(position).and_then(Option::as_ref) {
-            None => RequestCheck::Fresh,
-            Some(_) if bugs.has(Mutant::RepeatedRequestExecuted) => RequestCheck::Fresh,
-            Some((known, reply)) if *known == digest(command) => {
-                RequestCheck::Repeated(reply.clone())
-            }
-            Some(_) => RequestCheck::Refused(Rejection::RequestReused),
-        }
+        let check = session.check(request, command);
+        mutant! { let check = wrong::executed_again(self.bugs, check) }
+        check
     }
 
     /// Keeps the reply to a request until its client acknowledges it.

@@ -110,6 +110,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.hand_over_bugs = Bugs::only(bug);
     }
 
+    #[cfg(feature = "mutants")]
     pub(crate) fn hand_over_bugs(&self) -> Bugs<Mutant> {
         self.hand_over_bugs
     }

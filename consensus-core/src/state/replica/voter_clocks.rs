@@ -22,9 +22,11 @@
 use std::time::Duration;
 
 use super::mutant::Mutant;
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -67,6 +69,7 @@ pub struct VoterClocks {
     last_walls: WallTime,
     /// Since when time in the log has been behind clocks that were set forward.
     behind_since: Option<Time>,
+    #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
     bugs: Bugs<Mutant>,
 }
 
@@ -189,9 +192,7 @@ impl VoterClocks {
     /// Returns the time with which to stamp a command at `now`; no command may have a later time.
     /// `own` is the reading of this node's clocks, and `log` is the time in the log.
     pub fn stamp(&mut self, now: Time, own: ClockReading, log: WallTime) -> WallTime {
-        if self.bugs.has(Mutant::OwnClockStamped) {
-            return own.wall;
-        }
+        mutant! { if let Some(stamp) = wrong::own_clock_stamped(self.bugs, &own) { return stamp } }
         let own = Origins::new(own, now);
         let walls = self.walls.with_own(own.wall).saturating_add(nanoseconds(now));
         let shown = match self.steady {

@@ -8,9 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Given, Layout, Mutant, Phase, Progress, Span, Step};
+#[cfg(feature = "mutants")]
+use super::wrong;
+use super::{Action, Given, Layout, Phase, Progress, Span, Step};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::process::GroupId,
     state::replica::{AnyReplica, CopyCursor},
 };
@@ -58,7 +60,7 @@ pub enum Next {
 
 /// What the process has sent last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sent {
+pub(super) enum Sent {
     Nothing,
     Begin,
     Copy,
@@ -76,7 +78,7 @@ pub struct HandOver {
     layout: Layout,
     freeze_max: Duration,
     page_bytes: usize,
-    sent: Sent,
+    pub(super) sent: Sent,
     cursor: CopyCursor,
     /// What is left of the present page.
     pub(super) page: Bytes,
@@ -127,6 +129,7 @@ impl HandOver {
     /// A failure before `Release` aborts the hand-over. Once `Release` or `Abort` was sent, the
     /// source's phase decides how to go on, since a step without an answer may have been applied.
     pub fn step(&mut self, now: Time, source: &mut AnyReplica, reply: Progress) -> Next {
+        mutant! { if let Some(next) = wrong::step(self, source, &reply) { return next } }
         let next = match (self.sent, reply) {
             (Sent::Nothing, _) => self.begin(source),
             (Sent::Begin | Sent::Copy | Sent::LastLoad, Progress::Failed(reason)) => Err(reason),
@@ -136,14 +139,8 @@ impl HandOver {
                 Ok(self.send(Sent::Copy, Action::Expect(self.plan.span.clone(), source.rules())))
             }
             (Sent::Copy, _) => self.copy(now, source),
-            (Sent::LastLoad, _) if source.hand_over_bugs().has(Mutant::ActivatedBeforeRelease) => {
-                Ok(self.send(Sent::Decision, Action::Activate(source.counters())))
-            }
             (Sent::LastLoad, _) => Ok(self.send(Sent::Decision, Action::Release)),
             (Sent::Activate, Progress::Done) => Ok(self.send(Sent::Decision, Action::Drop)),
-            (Sent::Activate, _) if source.hand_over_bugs().has(Mutant::DiscardedAfterRelease) => {
-                Ok(self.send(Sent::Discard, Action::Discard))
-            }
             (Sent::Discard, Progress::Done) => Ok(self.aborted()),
             (Sent::Decision | Sent::Activate | Sent::Discard, _) => Ok(self.finish(source)),
         };
@@ -157,7 +154,7 @@ impl HandOver {
         }
     }
 
-    fn send(&mut self, sent: Sent, action: Action) -> Next {
+    pub(super) fn send(&mut self, sent: Sent, action: Action) -> Next {
         self.send_within(STEP_TIME_MAX, sent, action)
     }
 

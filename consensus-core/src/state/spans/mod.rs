@@ -27,6 +27,8 @@ mod mutant;
 mod ownership;
 mod settlement;
 mod span;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use hand_over::{HandOver, Next, PAGE_BYTES, Plan};
 #[cfg(not(feature = "mutants"))]

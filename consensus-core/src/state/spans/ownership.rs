@@ -5,9 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Layout, Mutant, Owner, Span};
 use crate::{
-    base::{bug_switch::Bugs, codec::to_compact, time::WallTime},
+    base::{
+        bug_switch::{Bugs, mutant},
+        codec::to_compact,
+        time::WallTime,
+    },
     state::replica::{MARK, Rejection, Versions},
 };
 
@@ -271,13 +277,11 @@ impl Ownership {
         counters: Counters,
         bugs: Bugs<Mutant>,
     ) -> Option<Self> {
+        mutant! { if let Some(next) = wrong::after_step(bugs, self, action) { return Some(next) } }
         let mut next = self.clone();
         next.phase = match (action, &self.phase) {
             // The steps of the source.
             (Action::Freeze, Phase::Copying(given)) => Phase::Frozen(given.clone()),
-            (Action::Abort, Phase::Frozen(given)) if bugs.has(Mutant::ReleasedAfterAbort) => {
-                Phase::Copying(given.clone())
-            }
             (Action::Abort, Phase::Copying(_) | Phase::Frozen(_)) => Phase::Idle,
             (Action::Release, Phase::Copying(_)) if !bugs.has(Mutant::ReleasedAfterAbort) => {
                 return None;
@@ -298,9 +302,6 @@ impl Ownership {
                 } else {
                     Phase::Loading(incoming.clone(), pieces + 1)
                 }
-            }
-            (Action::Load { .. }, Phase::Loaded(_)) if bugs.has(Mutant::OldLoadAccepted) => {
-                self.phase.clone()
             }
             (Action::Activate(_), Phase::Loaded(incoming)) => {
                 next.span = Some(incoming.joined_to(self.span.as_ref()));

@@ -17,8 +17,10 @@
 //! readers may have an earlier home ([`BusyKeys`](super::BusyKeys)). Its commit then must not wait
 //! for a lock, apart from a moment in the leader's [`LockQueue`](super::LockQueue).
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{command::Decision, mutant::Mutant};
-use crate::base::bug_switch::Bugs;
+use crate::base::bug_switch::{Bugs, mutant};
 
 /// What a participant does in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,8 +157,9 @@ pub struct Coordinator {
     pub(super) is_ordered: bool,
     pub(super) is_answered: bool,
     /// How many votes were yes. Only a known bug uses it.
-    votes: usize,
-    bugs: Bugs<Mutant>,
+    #[cfg(feature = "mutants")]
+    pub(super) votes: usize,
+    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl Coordinator {
@@ -173,6 +176,7 @@ impl Coordinator {
             phase: Phase::Beginning,
             is_ordered,
             is_answered: false,
+            #[cfg(feature = "mutants")]
             votes: 0,
             bugs: Bugs::default(),
             roles,
@@ -252,13 +256,13 @@ impl Coordinator {
         self.roles.iter().all(|role| *role == Role::Reader)
     }
 
-    fn set(&mut self, participant: usize, standing: Standing) {
+    pub(super) fn set(&mut self, participant: usize, standing: Standing) {
         if let Some(place) = self.standings.get_mut(participant) {
             *place = standing;
         }
     }
 
-    fn is(&self, participant: usize, standing: Standing) -> bool {
+    pub(super) fn is(&self, participant: usize, standing: Standing) -> bool {
         self.standings.get(participant) == Some(&standing)
     }
 
@@ -311,19 +315,13 @@ impl Coordinator {
     }
 
     fn on_vote(&mut self, participant: usize, vote: Vote, out: &mut Vec<Effect>) {
-        self.votes += usize::from(vote == Vote::Yes);
+        mutant! { if wrong::vote_counted_twice(self, participant, vote, out) { return } }
         if !self.is(participant, Standing::Asked) {
-            if self.bugs.has(Mutant::VoteCountedTwice) && self.votes >= self.roles.len() {
-                self.check(out);
-            }
             return;
         }
         if self.phase == Phase::Aborted {
-            let counts = self.bugs.has(Mutant::LateVoteCounts) && vote == Vote::Yes;
-            self.set(participant, if counts { Standing::Ready } else { Standing::Done });
-            if counts && !self.standings.contains(&Standing::Asked) {
-                return self.decide(out);
-            }
+            self.set(participant, Standing::Done);
+            mutant! { if wrong::late_vote_counts(self, participant, vote, out) { return } }
             // It may have prepared its branch after it was told to abort.
             let may_be_prepared = matches!(vote, Vote::Yes | Vote::Lost);
             if may_be_prepared && self.roles.get(participant) != Some(&Role::Reader) {
@@ -351,7 +349,7 @@ impl Coordinator {
     ///
     /// So there is a moment at which all reads were valid and all locks were held. If one group was
     /// read and nothing changes, its answer needs no check.
-    fn check(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn check(&mut self, out: &mut Vec<Effect>) {
         let readers: Vec<usize> = self.with_role(Role::Reader).collect();
         let needs_no_check = self.only_reads() && readers.len() <= 1;
         if readers.is_empty() || needs_no_check || self.bugs.has(Mutant::ReadUnchecked) {
@@ -377,16 +375,13 @@ impl Coordinator {
     }
 
     /// Asks the home to commit. A transaction that changes nothing needs no decision.
-    fn decide(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn decide(&mut self, out: &mut Vec<Effect>) {
         if self.only_reads() {
             return self.commit(Verdict::Committed, out);
         }
         self.phase = Phase::Deciding;
         out.push(Effect::Commit);
-        if self.bugs.has(Mutant::CommitBeforeDecision) {
-            let changed = self.participants_in_doubt();
-            out.extend(changed.into_iter().map(|at| Effect::Finish(at, Decision::Commit)));
-        }
+        mutant! { wrong::commit_before_decision(self, out) }
     }
 
     fn on_decided(&mut self, vote: Vote, out: &mut Vec<Effect>) {
@@ -420,7 +415,8 @@ impl Coordinator {
     }
 
     fn verdict_without_record(&self) -> Verdict {
-        if self.bugs.has(Mutant::MissingRecordAborts) { Verdict::Expired } else { Verdict::Unknown }
+        mutant! { if let Some(verdict) = wrong::missing_record_aborts(self) { return verdict } }
+        Verdict::Unknown
     }
 
     fn keeps_no_record(&self) -> bool {
@@ -428,7 +424,7 @@ impl Coordinator {
     }
 
     /// Returns the participants besides the home that have voted yes, or may have.
-    fn participants_in_doubt(&self) -> Vec<usize> {
+    pub(super) fn participants_in_doubt(&self) -> Vec<usize> {
         let changes = |at: &usize| {
             matches!(self.roles.get(*at), Some(Role::Service | Role::Group))
                 && (self.is(*at, Standing::Ready) || self.is(*at, Standing::Asked))
@@ -444,9 +440,7 @@ impl Coordinator {
             self.set(*participant, Standing::Committing);
             out.push(Effect::Finish(*participant, Decision::Commit));
         }
-        if self.bugs.has(Mutant::ForgottenEarly) && !in_doubt.is_empty() {
-            out.push(Effect::Forget);
-        }
+        mutant! { wrong::forgotten_early(self.bugs, &in_doubt, out) }
     }
 
     /// Tells all participants that may have prepared a branch to abort. Nobody waits for their

@@ -52,6 +52,8 @@ mod recovery;
 pub(crate) mod reservations;
 pub(crate) mod scope;
 mod table;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 pub use answer::Answer;
 pub(crate) use branch::{Position, Site};

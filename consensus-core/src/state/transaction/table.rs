@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     answer::Answer,
     branch::{Branch, Override, Site, copied},
@@ -21,7 +23,7 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
+        bug_switch::{Bugs, mutant},
         codec::{
             Decode, DecodeError, Encode, put_all, put_list, put_u64, take_all, take_list, take_u64,
         },
@@ -45,11 +47,11 @@ pub(crate) struct Blocked;
 
 /// A committed transaction that some participants may not have carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Committed {
+pub(super) struct Committed {
     at: WallTime,
     participants: Vec<Participant>,
     /// Set if one of the participants must store them under an idempotency key.
-    replies: Option<KeptReplies>,
+    pub(super) replies: Option<KeptReplies>,
 }
 
 /// The transactions of a group.
@@ -57,16 +59,16 @@ struct Committed {
 pub(crate) struct TransactionTable {
     pub(super) branches: BTreeMap<TransactionId, Branch>,
     pub(crate) locks: LockTable,
-    committed: BTreeMap<TransactionId, Committed>,
+    pub(super) committed: BTreeMap<TransactionId, Committed>,
     pub(super) overrides: BTreeMap<TransactionId, Override>,
-    cutoffs: Cutoffs,
+    pub(super) cutoffs: Cutoffs,
     /// It follows from the log since the last restore, and is not saved.
     pub(super) changes: ChangeTable,
     /// The index of the entry that is being applied. After a hand-over, commands see a higher one.
     pub(crate) applied: Index,
     /// The effects of the entry that is being applied.
     effects: Collected,
-    bugs: Bugs<Mutant>,
+    pub(super) bugs: Bugs<Mutant>,
 }
 
 /// A transaction that a group has not finished.
@@ -114,9 +116,7 @@ impl TransactionTable {
     /// Enables known bugs, for tests that must detect them.
     pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
         self.bugs = bugs;
-        if bugs.has(Mutant::RestoredReadAccepted) {
-            self.changes = ChangeTable::default();
-        }
+        mutant! { wrong::restored_read_accepted(self) }
     }
 
     /// Returns whether a part of the state is locked.
@@ -346,12 +346,7 @@ impl TransactionTable {
         if let Some(answer) = self.check_locks(&parts, waits)? {
             return Ok(answer);
         }
-        let tried = if self.bugs.has(Mutant::EffectAtPrepare) {
-            carry_out(state, site, calls)
-        } else {
-            carry_out(&mut *copy_for_trial(state, &parts, calls), site.for_trial(), calls)
-        };
-        let replies = match tried {
+        let replies = match self.try_calls(state, site, &parts, calls, Mutant::EffectAtPrepare) {
             Ok(tried) => self.keep_numbers(tried),
             Err(refusal) => return Ok(refusal),
         };
@@ -372,10 +367,28 @@ impl TransactionTable {
         Ok(Answer::Accepted { replies })
     }
 
+    /// Carries calls out on a copy of the parts that they use, so that the state stays as it is.
+    /// `no_copy` is the bug that does without the copy.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
+    fn try_calls<S: AnyState + ?Sized>(
+        &self,
+        state: &mut S,
+        site: Site<'_>,
+        parts: &Parts,
+        calls: &[Call],
+        no_copy: Mutant,
+    ) -> Result<(Vec<Bytes>, Collected), Answer> {
+        mutant! { if self.bugs.has(no_copy) { return wrong::try_without_copy(state, site, calls) } }
+        let mut copy = copy_for_trial(state, parts, calls);
+        carry_out(&mut *copy, site.for_trial(), calls)
+    }
+
     /// Returns the replies of a trial. Its effects are dropped, but the numbers that it has drawn
     /// stay taken, because the commit gets them again.
     fn keep_numbers(&mut self, (replies, mut effects): (Vec<Bytes>, Collected)) -> Vec<Bytes> {
-        effects.items.retain(|_| self.bugs.has(Mutant::TrialEffectsKept));
+        if !self.bugs.has(Mutant::TrialEffectsKept) {
+            effects.items.clear();
+        }
         self.effects = effects;
         replies
     }
@@ -390,6 +403,13 @@ impl TransactionTable {
         }
     }
 
+    /// Returns whether a participant may have been told already that the transaction is aborted.
+    fn is_too_late_to_commit(&self, now: WallTime, id: TransactionId, expires: WallTime) -> bool {
+        let has_expired = now > expires && !self.bugs.has(Mutant::ExpiredCommits);
+        let is_cut_off = self.cutoffs.has_passed(now, id) && !self.bugs.has(Mutant::CutoffIgnored);
+        has_expired || is_cut_off
+    }
+
     /// Commits a transaction whose home is this group, unless a call is refused (rule 3).
     fn commit<S: AnyState + ?Sized>(
         &mut self,
@@ -400,10 +420,7 @@ impl TransactionTable {
         calls: &[Call],
     ) -> Result<Answer, Blocked> {
         let position = site.position;
-        let has_expired = position.now > expires && !self.bugs.has(Mutant::ExpiredCommits);
-        let is_cut_off =
-            self.cutoffs.has_passed(position.now, id) && !self.bugs.has(Mutant::CutoffIgnored);
-        if has_expired || is_cut_off {
+        if self.is_too_late_to_commit(position.now, id, expires) {
             return Ok(Answer::Expired);
         }
         if self.committed.len() >= UNFINISHED_MAX && !participants.is_empty() {
@@ -420,17 +437,12 @@ impl TransactionTable {
             self.finish(state, site, id, Decision::Commit);
             prepared.unwrap_or_default()
         } else {
-            let leaves_changes = self.bugs.has(Mutant::RefusalLeavesChanges);
-            let tried = if leaves_changes {
-                carry_out(state, site, calls)
-            } else {
-                carry_out(&mut *copy_for_trial(state, &parts, calls), site.for_trial(), calls)
-            };
+            let tried = self.try_calls(state, site, &parts, calls, Mutant::RefusalLeavesChanges);
             let replies = match tried {
                 Ok(tried) => self.keep_numbers(tried),
                 Err(refusal) => return Ok(refusal),
             };
-            if !leaves_changes {
+            if !self.bugs.has(Mutant::RefusalLeavesChanges) {
                 self.effects = carry_out(state, site, calls).unwrap_or_default().1;
             }
             self.changes.note(&parts, self.applied);
@@ -570,53 +582,35 @@ impl TransactionTable {
         self.branches.retain(|_, branch| !branch.calls.is_empty());
     }
 
-    /// Drops the branches that have expired, as a known bug does.
-    #[inline]
-    pub(crate) fn expire(&mut self, now: WallTime) {
-        if !self.bugs.has(Mutant::BranchAbortsAlone) {
-            return;
-        }
-        let expired = self.branches.iter().filter(|(_, branch)| now > branch.expires);
-        let expired: Vec<TransactionId> = expired.map(|(id, _)| *id).collect();
-        for id in expired {
-            if let Some(branch) = self.branches.remove(&id) {
-                self.locks.unlock(id, &branch.parts);
-            }
-        }
-    }
-
     /// Appends everything that a snapshot must contain.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(crate) fn put(&self, framework: u32, node_bugs: Bugs<NodeMutant>, out: &mut Vec<u8>) {
-        let saved = |mutant| if self.bugs.has(mutant) { 0 } else { usize::MAX };
-        let branches = self.branches.iter().take(saved(Mutant::BranchNotSaved));
-        put_all(out, branches, |out, (id, branch)| {
+        mutant! { if wrong::put_with_losses(self, framework, node_bugs, out) { return } }
+        put_all(out, self.branches.iter(), |out, (id, branch)| {
             id.encode(out);
             branch.put(out);
             if framework >= SCOPES_FROM {
-                let is_saved = !node_bugs.has(NodeMutant::HeldKeyNotSaved);
-                put_list(out, if is_saved { branch.key.as_slice() } else { &[] });
+                put_list(out, branch.key.as_slice());
             }
         });
-        let committed = self.committed.iter().take(saved(Mutant::DecisionNotSaved));
-        put_all(out, committed, |out, (id, Committed { at, participants, replies })| {
-            id.encode(out);
-            put_u64(out, at.0);
-            put_list(out, participants);
-            if framework >= SCOPES_FROM {
-                let is_saved = !node_bugs.has(NodeMutant::KeptRepliesNotSaved);
-                put_list(out, if is_saved { replies.as_slice() } else { &[] });
-            }
-        });
+        put_all(
+            out,
+            self.committed.iter(),
+            |out, (id, Committed { at, participants, replies })| {
+                id.encode(out);
+                put_u64(out, at.0);
+                put_list(out, participants);
+                if framework >= SCOPES_FROM {
+                    put_list(out, replies.as_slice());
+                }
+            },
+        );
         put_all(out, self.overrides.iter(), |out, (id, overridden)| {
             id.encode(out);
             overridden.encode(out);
         });
         if framework >= DEMANDS_FROM {
-            if self.bugs.has(Mutant::CutoffNotSaved) {
-                Cutoffs::default().encode(out)
-            } else {
-                self.cutoffs.encode(out)
-            }
+            self.cutoffs.encode(out);
         }
     }
 

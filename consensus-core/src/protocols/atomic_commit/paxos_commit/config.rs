@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use super::mutant::Mutant;
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::bug_switch::Bugs,
+    base::bug_switch::{Bugs, mutant},
     contract::membership::voters::{Members, NodeId},
     protocols::atomic_commit::timing::{ConfigError, Timing},
 };
@@ -65,9 +67,11 @@ impl Config {
 
     /// Returns whether so many acceptors are a majority. `off_by_one` is the bug that accepts one
     /// acceptor less.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn is_majority(&self, acceptors: usize, off_by_one: Mutant) -> bool {
-        let short_by = usize::from(self.has_bug(off_by_one));
-        acceptors >= self.acceptors.majority().saturating_sub(short_by).max(1)
+        let needed = self.acceptors.majority();
+        mutant! { let needed = wrong::one_less(self, off_by_one, needed) }
+        acceptors >= needed
     }
 }
 

@@ -6,11 +6,13 @@ use std::{
     hash::{Hash, Hasher},
 };
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     ACCEPTOR, Accepted, Config, Message, PARTICIPANT, Record, Role, Votes, mutant::Mutant, votes,
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -263,15 +265,14 @@ impl Leader {
         let Some(transaction) = &self.transaction else { return };
         let decision = match &mut self.phase {
             Phase::Collecting { reports } if report.ballot.is_none() => {
-                let from =
-                    votes::counted_for(&self.config, from, |node| reports.contains_key(&node));
+                mutant! { let from = wrong::counted_for(&self.config, from, reports.keys()) }
                 reports.insert(from, report.votes);
                 votes::decision_of_ballot_0(&self.config, transaction, reports)
             }
             Phase::Proposing { ballot, votes: proposed, accepted }
                 if report.ballot == Some(*ballot) =>
             {
-                let from = votes::counted_for(&self.config, from, |node| accepted.contains(&node));
+                mutant! { let from = wrong::counted_for(&self.config, from, accepted.iter()) }
                 accepted.insert(from);
                 let is_chosen = self.config.is_majority(accepted.len(), Mutant::MinorityDecides);
                 let commits = proposed.values().all(|vote| *vote == Vote::Prepared);

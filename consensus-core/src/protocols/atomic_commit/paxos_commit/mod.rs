@@ -39,6 +39,8 @@ mod participant;
 mod record;
 mod votes;
 mod wire;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{
     hash::{Hash, Hasher},

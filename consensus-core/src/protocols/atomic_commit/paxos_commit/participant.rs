@@ -3,9 +3,11 @@
 
 use std::hash::{Hash, Hasher};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{ACCEPTOR, Config, LEADER, Message, Record, Role, mutant::Mutant};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -93,8 +95,7 @@ impl Participant {
         for (token, record) in found {
             match (record, &state) {
                 (Record::Voted { transaction, vote }, State::Working) => {
-                    let forgets = config.has_bug(Mutant::VoteForgottenOnRestart);
-                    let vote = if forgets { Vote::Aborted } else { vote };
+                    mutant! { let vote = wrong::vote_forgotten_on_restart(&config, vote) }
                     state = State::Voted { transaction, vote };
                 }
                 (Record::Decided(decision), State::Working | State::Voted { .. }) => {

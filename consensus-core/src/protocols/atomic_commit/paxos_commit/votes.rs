@@ -1,8 +1,10 @@
 //! The rules by which a leader counts and selects votes.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Accepted, Config, Votes, mutant::Mutant};
 use crate::{
-    base::sorted::SortedMap,
+    base::{bug_switch::mutant, sorted::SortedMap},
     contract::membership::voters::NodeId,
     protocols::atomic_commit::{Decision, Transaction, Vote},
 };
@@ -35,26 +37,9 @@ pub(super) fn to_propose(config: &Config, participant: NodeId, accepted: &[&Acce
     let votes = accepted
         .iter()
         .filter_map(|report| Some((report.ballot, *report.votes.get(&participant)?)));
-    let found = if config.has_bug(Mutant::LowestBallotCounts) {
-        votes.min_by_key(|(ballot, _)| *ballot)
-    } else {
-        votes.max_by_key(|(ballot, _)| *ballot)
-    };
-    match found {
+    mutant! { if let Some(vote) = wrong::to_propose(config, votes.clone()) { return vote } }
+    match votes.max_by_key(|(ballot, _)| *ballot) {
         Some((_, vote)) if !config.has_bug(Mutant::AcceptedIgnored) => vote,
-        None if config.has_bug(Mutant::MissingIsPrepared) => Vote::Prepared,
         Some(_) | None => Vote::Aborted,
     }
-}
-
-/// Returns the acceptor for which an answer counts. With a known bug, a repeated answer counts for
-/// another acceptor (PXC-P02).
-pub(super) fn counted_for(
-    config: &Config,
-    from: NodeId,
-    is_counted: impl Fn(NodeId) -> bool,
-) -> NodeId {
-    let doubles = config.has_bug(Mutant::RepeatedReportCounts) && is_counted(from);
-    let mut others = config.acceptors().voters().filter(|node| !is_counted(*node));
-    if doubles { others.next().unwrap_or(from) } else { from }
 }

@@ -5,12 +5,14 @@ use std::{
     hash::{Hash, Hasher},
 };
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Config, Message, PARTICIPANT, Record, Role, State, Termination, mutant::Mutant};
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
-        membership::voters::NodeId,
+        membership::voters::{Members, NodeId},
         process::{Address, Effect, Effects, Input, Ticket, Token},
     },
     protocols::{
@@ -177,11 +179,7 @@ impl Coordinator {
             Vote::Aborted => self.decide(Decision::Abort, out),
             Vote::Prepared => {
                 prepared.insert(from);
-                let participants = transaction.participants();
-                let are_all = participants.voters().all(|node| prepared.contains(&node));
-                let are_enough = self.config.has_bug(Mutant::MajorityOfVotesCommits)
-                    && prepared.len() >= participants.majority();
-                if are_all || are_enough {
+                if are_all_prepared(&self.config, transaction.participants(), prepared) {
                     self.attempt(now, None, Decision::Commit, out);
                 }
             }
@@ -216,8 +214,9 @@ impl Coordinator {
             return;
         }
         states.insert(from, state);
-        let short_by = usize::from(self.config.has_bug(Mutant::MinorityElects));
-        if states.len() + short_by >= transaction.participants().majority() {
+        let needed = transaction.participants().majority();
+        mutant! { let needed = wrong::minority_elects(&self.config, needed) }
+        if states.len() >= needed {
             let decision = possible_decision(&self.config, states.values());
             self.attempt(now, epoch, decision, out);
         }
@@ -242,17 +241,14 @@ impl Coordinator {
             return;
         }
         let participants = transaction.participants();
-        let doubles = self.config.has_bug(Mutant::RepeatedAckCounts);
-        if !acknowledged.insert(from) && doubles {
-            let other = participants.voters().find(|node| !acknowledged.contains(node));
-            acknowledged.extend(other);
-        }
+        mutant! { wrong::repeated_ack_counts(&self.config, participants, from, acknowledged) }
+        acknowledged.insert(from);
         let needed = match self.config.termination() {
             Termination::Quorum => participants.majority(),
             Termination::TextbookUnsafe => participants.voters().len(),
         };
-        let short_by = usize::from(self.config.has_bug(Mutant::MinorityDecides));
-        if acknowledged.len() + short_by >= needed {
+        mutant! { let needed = wrong::minority_decides(&self.config, needed) }
+        if acknowledged.len() >= needed {
             let decision = *decision;
             self.decide(decision, out);
         }
@@ -394,13 +390,15 @@ impl Coordinator {
 /// have voted.
 fn possible_decision<'a>(config: &Config, states: impl Iterator<Item = &'a State>) -> Decision {
     let attempts = states.filter_map(|state| state.attempt());
-    let found = if config.has_bug(Mutant::EarliestAttemptCounts) {
-        attempts.min_by_key(|(epoch, _)| *epoch)
-    } else {
-        attempts.max_by_key(|(epoch, _)| *epoch)
-    };
-    match found {
+    mutant! { let attempts = wrong::earliest_attempt_counts(config, attempts) }
+    match attempts.max_by_key(|(epoch, _)| *epoch) {
         Some((_, decision)) if !config.has_bug(Mutant::AttemptsIgnored) => decision,
         Some(_) | None => Decision::Abort,
     }
+}
+
+#[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
+fn are_all_prepared(config: &Config, participants: &Members, prepared: &BTreeSet<NodeId>) -> bool {
+    mutant! { if wrong::majority_of_votes_commits(config, participants, prepared) { return true } }
+    participants.voters().all(|node| prepared.contains(&node))
 }

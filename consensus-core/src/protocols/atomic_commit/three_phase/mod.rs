@@ -46,6 +46,8 @@ mod participant;
 mod record;
 mod state;
 mod wire;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{
     hash::{Hash, Hasher},

@@ -20,9 +20,8 @@ impl LeaderStickiness {
     /// for the last ballot. So the acceptor assumes that it has just received a message from that
     /// ballot's leader (MPX-P06).
     pub(super) fn begin(config: &Config, promised: Option<Ballot>, now: Time) -> Self {
-        let forgets = config.has_bug(Mutant::LoyaltyForgottenOnRestart);
-        let heard = if forgets { None } else { promised.map(|ballot| (ballot, now)) };
-        Self { heard }
+        let leader = promised.filter(|_| !config.has_bug(Mutant::LoyaltyForgottenOnRestart));
+        Self { heard: leader.map(|ballot| (ballot, now)) }
     }
 
     /// Notes a message from the leader of a ballot.

@@ -2,6 +2,8 @@
 
 mod leader_stickiness;
 mod retained_records;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use self::{leader_stickiness::LeaderStickiness, retained_records::RetainedRecords};
 use super::{
@@ -16,7 +18,7 @@ use super::{
     votes::Votes,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         log::Index,
@@ -76,8 +78,9 @@ impl Acceptor {
         if promised < self.promised {
             return contradiction("an acceptor promised an earlier ballot than before");
         }
-        let forgets = self.config.has_bug(Mutant::PromiseNotBroughtBack);
-        self.promised = if forgets { None } else { promised };
+        if !self.config.has_bug(Mutant::PromiseNotBroughtBack) {
+            self.promised = promised;
+        }
         match record {
             Record::Accepted { ballot, first, values, chosen } => {
                 let last = last_of(first, &values);
@@ -186,9 +189,8 @@ impl Acceptor {
         first: Index,
         out: &mut Effects<Role>,
     ) {
-        let goes_back = self.config.has_bug(Mutant::PromiseGoesBack);
         if let Some(promised) = self.promised.filter(|promised| *promised > ballot)
-            && !goes_back
+            && !self.config.has_bug(Mutant::PromiseGoesBack)
         {
             self.refuse(ballot, promised, out);
             if promised.era > ballot.era {
@@ -196,25 +198,34 @@ impl Acceptor {
             }
             return;
         }
-        let ignores_leader = self.config.has_bug(Mutant::PrepareBreaksLoyalty);
-        if self.stickiness.refuses(&self.config, ballot, transfer, now) && !ignores_leader {
+        if self.stickiness.refuses(&self.config, ballot, transfer, now)
+            && !self.config.has_bug(Mutant::PrepareBreaksLoyalty)
+        {
             return;
         }
         // A repeated Prepare is answered again, since the first answer may be lost.
         if self.promised != Some(ballot) {
-            self.promised = Some(ballot);
-            let token = self.persist(Record::Promised(ballot), out);
-            self.retained.promise(token);
+            self.promise(ballot, out);
         }
-        // A Promise contains as many votes as fit into a message. The proposer requests the rest.
         let to = self.config.proposer(self.config.id());
         out.push(Effect::Send { to, message: Message::Promised { ballot }, after: None });
+        self.send_promise(ballot, first, out);
+    }
+
+    /// Records that this acceptor takes part in no ballot before this one.
+    fn promise(&mut self, ballot: Ballot, out: &mut Effects<Role>) {
+        self.promised = Some(ballot);
+        let token = self.persist(Record::Promised(ballot), out);
+        self.retained.promise(token);
+    }
+
+    /// Sends a Promise with as many votes as fit into a message. The proposer requests the rest.
+    fn send_promise(&self, ballot: Ballot, first: Index, out: &mut Effects<Role>) {
         let base = self.votes.base();
         let (votes, upto) = self.votes.page(first, self.config.accept_bytes_max());
         let last = self.votes.last();
         let upto = upto.max(base);
-        let hides = self.config.has_bug(Mutant::ForgottenNotSaid);
-        let base = if hides { Index::ZERO } else { base };
+        mutant! { let base = wrong::forgotten_not_said(&self.config, base) }
         let message = Message::Promise { ballot, first, votes, upto, last, base };
         let skips_durability = self.config.has_bug(Mutant::PromiseNotDurable);
         self.answer(self.proposer_of(ballot), message, skips_durability, out);
@@ -262,24 +273,13 @@ impl Acceptor {
         self.note_chosen(ballot, chosen);
         // Repeated values are acknowledged again. Discarded slots are chosen, and need not be
         // stored.
-        let has = |ballot| self.votes.has(ballot, first, last);
-        let of_any = self.config.has_bug(Mutant::RepeatedInAnyBallot);
-        let former = if of_any { self.votes.ballot(first) } else { None };
-        if !has(former.unwrap_or(ballot)) {
-            let shared = Values::clone(&values);
-            let record = Record::Accepted { ballot, first, values: shared, chosen };
-            let token = self.persist(record, out);
-            if self.promised != Some(ballot) && !self.config.has_bug(Mutant::AcceptLeavesPromise) {
-                self.promised = Some(ballot);
-                self.retained.promise(token);
-            }
-            self.votes.accept(ballot, first, Values::clone(&values));
-            self.retained.accept(token, last);
+        let is_repeated = self.votes.has(ballot, first, last);
+        mutant! { let is_repeated = wrong::repeated_in_any_ballot(self, first, last, is_repeated) }
+        if !is_repeated {
+            self.store_votes(ballot, first, &values, chosen, out);
         } else if self.promised < Some(ballot) {
             // All slots of this message were discarded, but its ballot is later than the promise.
-            self.promised = Some(ballot);
-            let token = self.persist(Record::Promised(ballot), out);
-            self.retained.promise(token);
+            self.promise(ballot, out);
         }
         let own = self.config.learner(self.config.id());
         let voted = Message::Voted { ballot, first, values, chosen };
@@ -287,6 +287,25 @@ impl Acceptor {
         let skips_durability = self.config.has_bug(Mutant::AcceptedNotDurable);
         let accepted = Message::Accepted { ballot, first, last };
         self.answer(self.proposer_of(ballot), accepted, skips_durability, out);
+    }
+
+    /// Records votes for the slots from `first` on. The record also serves as the ballot's promise.
+    fn store_votes(
+        &mut self,
+        ballot: Ballot,
+        first: Index,
+        values: &Values,
+        chosen: Index,
+        out: &mut Effects<Role>,
+    ) {
+        let record = Record::Accepted { ballot, first, values: Values::clone(values), chosen };
+        let token = self.persist(record, out);
+        if self.promised != Some(ballot) && !self.config.has_bug(Mutant::AcceptLeavesPromise) {
+            self.promised = Some(ballot);
+            self.retained.promise(token);
+        }
+        self.votes.accept(ballot, first, Values::clone(values));
+        self.retained.accept(token, last_of(first, values));
     }
 
     /// Handles a heartbeat: rejects earlier ballots from now on, and notifies the node's other
@@ -299,17 +318,14 @@ impl Acceptor {
         chosen: Index,
         out: &mut Effects<Role>,
     ) {
-        let blind = self.config.has_bug(Mutant::PromiseIgnoredByHeartbeat);
         if let Some(promised) = self.promised.filter(|promised| *promised > ballot)
-            && !blind
+            && !self.config.has_bug(Mutant::PromiseIgnoredByHeartbeat)
         {
             return self.refuse(ballot, promised, out);
         }
         self.stickiness.note_leader(ballot, now);
         if self.promised < Some(ballot) && !self.config.has_bug(Mutant::HeartbeatLeavesPromise) {
-            self.promised = Some(ballot);
-            let token = self.persist(Record::Promised(ballot), out);
-            self.retained.promise(token);
+            self.promise(ballot, out);
         }
         self.note_chosen(ballot, chosen);
         let id = self.config.id();
@@ -358,13 +374,10 @@ impl Acceptor {
         let latest = self.chosen.highest();
         self.chosen.forget(upto.min(latest.previous()));
         let chosen = self.chosen.iter().collect();
-        let forgets = self.config.has_bug(Mutant::PromiseForgotten);
-        let promised = if forgets { None } else { self.promised };
+        let promised = self.promised.filter(|_| !self.config.has_bug(Mutant::PromiseForgotten));
         let token = self.persist(Record::Forgotten { upto, promised, chosen }, out);
         self.retained.forget(token, upto);
-        if self.config.has_bug(Mutant::CompactsBeforeDurable) {
-            self.compact(token, out);
-        }
+        mutant! { wrong::compacts_before_durable(self, token, out) }
     }
 
     /// Releases the records that are no longer needed once those up to `upto` are durable.
@@ -411,7 +424,7 @@ impl Acceptor {
         skips_durability: bool,
         out: &mut Effects<Role>,
     ) {
-        let after = if skips_durability { None } else { Some(self.retained.written()) };
+        let after = (!skips_durability).then(|| self.retained.written());
         out.push(Effect::Send { to, message, after });
     }
 }

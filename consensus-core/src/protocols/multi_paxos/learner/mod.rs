@@ -8,6 +8,8 @@
 mod catching_up;
 mod fetching;
 mod snapshots;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::collections::VecDeque;
 
@@ -24,7 +26,7 @@ use super::{
     votes::Votes,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::{RecoverError, SubmitError},
         log::{Decided, Index},
@@ -272,9 +274,7 @@ impl Learner {
 
     /// Returns the slot up to which values that were accepted in a ballot are chosen.
     fn chosen_under(&self, ballot: Ballot) -> Index {
-        if self.config.has_bug(Mutant::ChosenInAnyBallot) {
-            return self.watermarks.highest();
-        }
+        mutant! { if let Some(highest) = wrong::chosen_in_any_ballot(self) { return highest } }
         self.watermarks.under(ballot)
     }
 

@@ -6,8 +6,10 @@
 //! reports the snapshot again, and the remaining steps follow.
 
 use super::Learner;
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -224,9 +226,7 @@ impl Learner {
         let token = self.persist(Record::Snapshot(saved.cut.clone()), out);
         self.snapshots.cut = Some(saved.cut.clone());
         self.snapshots.pending_record = Some((token, saved.cut.clone(), saved.id));
-        if self.config.has_bug(Mutant::ForgetsBeforeSnapshotRests) {
-            self.forget(saved.cut.index, out);
-        }
+        mutant! { wrong::forgets_before_snapshot_rests(self, saved.cut.index, out) }
     }
 
     /// Discards the slots that the snapshot covers, once its record is durable.
@@ -245,7 +245,7 @@ impl Learner {
         out.push(Effect::Snapshot(Order::Prune { used }));
     }
 
-    fn forget(&self, upto: Index, out: &mut Effects<Role>) {
+    pub(super) fn forget(&self, upto: Index, out: &mut Effects<Role>) {
         let to = self.config.acceptor(self.config.id());
         out.push(Effect::Send { to, message: Message::Forget { upto }, after: None });
     }

@@ -24,6 +24,8 @@ mod state;
 mod timer;
 mod transfer;
 mod transitions;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use self::{
     changes::Handoff,
@@ -37,7 +39,7 @@ use self::{
 };
 use super::{Role, message::Message, mutant::Mutant, record::Record};
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::RecoverError,
         log::Index,
@@ -369,6 +371,7 @@ impl Proposer {
 
     /// Handles a newly chosen configuration. A ballot under the previous one is useless from now
     /// on. Only the leader that proposed the configuration continues, with a new ballot.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     fn on_new_configuration(&mut self, out: &mut Effects<Role>) -> Next {
         let state = &mut self.state;
         match &self.role_state {
@@ -377,9 +380,7 @@ impl Proposer {
             ProposerState::Leading(leading)
                 if leading.is_over() && leading.configuration_slot == state.era() =>
             {
-                if state.config.has_bug(Mutant::NewAcceptorsNotAsked) {
-                    return Next::Lead(Elected::without_promises(state, out));
-                }
+                mutant! { if let Some(next) = wrong::lead_unelected(state, out) { return next } }
                 Next::Reconfigure
             }
             ProposerState::Preparing(_) | ProposerState::Leading(_) => Next::Follow,

@@ -1,5 +1,7 @@
 //! Preparing: phase 1, for all slots at once.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     CampaignTrigger, Next,
     changes::Handoff,
@@ -7,7 +9,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -25,14 +27,6 @@ pub(super) struct Elected {
     pub(super) known: Index,
     /// The values of the slots after `known`.
     pub(super) values: Vec<Value>,
-}
-
-impl Elected {
-    /// Creates a proof without any promise, as a known bug does.
-    pub(super) fn without_promises(state: &mut State, out: &mut Effects<Role>) -> Self {
-        let (ballot, _) = state.begin_ballot(out);
-        Self { ballot, known: state.known, values: Vec::new() }
-    }
 }
 
 /// The state of a proposer that has begun a ballot.
@@ -157,8 +151,8 @@ impl Preparing {
         if self.ballot.era < state.era() {
             return Next::Follow;
         }
-        let short_by = usize::from(state.config.has_bug(Mutant::PromiseQuorumOffByOne));
-        let needed = (state.config.quorums().prepare() - short_by).max(1);
+        let needed = state.config.quorums().prepare().max(1);
+        mutant! { let needed = wrong::promise_quorum_off_by_one(state, needed) }
         if self.promises.count_complete(state.known) < needed {
             return Next::Stay;
         }

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use crate::{
-    base::{bug_switch::Bugs, sorted::SortedMap},
+    base::{
+        bug_switch::{Bugs, mutant},
+        sorted::SortedMap,
+    },
     contract::{log::Index, membership::voters::NodeId},
     protocols::multi_paxos::{Ballot, Config, Value, Vote, mutant::Mutant},
 };
@@ -65,30 +70,34 @@ impl Promises {
         if page.first > report.next && !self.bugs.has(Mutant::PartSkipped) {
             return false;
         }
-        // By slot, since the parts of different acceptors may begin at different slots (MPX-P08).
-        for (place, Vote { slot, ballot, value }) in (0..).zip(page.votes) {
-            // Votes of earlier eras in slots after this era's configuration cannot be chosen. Later
-            // eras have a configuration that this node does not know.
-            if ballot.era != self.era {
-                continue;
-            }
-            let by_place = self.bugs.has(Mutant::MergedByPosition);
-            let slot = if by_place { Index(page.first.0 + place) } else { slot };
-            let earliest = self.bugs.has(Mutant::EarliestVoteWins);
-            match self.votes.get_mut(&slot) {
-                Some((latest, _)) if *latest >= ballot || earliest => {}
-                Some(vote) => *vote = (ballot, value),
-                None => {
-                    self.votes.insert(slot, (ballot, value));
-                }
-            }
-        }
+        mutant! { let page = wrong::merged_by_position(self.bugs, page) }
         self.base = self.base.max(page.base);
         report.base = report.base.max(page.base);
-        let is_news = page.upto >= report.next;
+        let has_new_slots = page.upto >= report.next;
         report.next = report.next.max(page.upto.next());
         report.is_complete = page.upto >= page.last || self.bugs.has(Mutant::FirstPartIsAll);
-        is_news || report.is_complete
+        let is_news = has_new_slots || report.is_complete;
+        for vote in page.votes {
+            self.keep_if_latest(vote);
+        }
+        is_news
+    }
+
+    /// Keeps a vote if its ballot is the latest in its slot. Votes are merged by slot, since the
+    /// parts of different acceptors may begin at different slots (MPX-P08).
+    fn keep_if_latest(&mut self, Vote { slot, ballot, value }: Vote) {
+        // Votes of earlier eras in slots after this era's configuration cannot be chosen. Later
+        // eras have a configuration that this node does not know.
+        if ballot.era != self.era {
+            return;
+        }
+        let is_latest = self
+            .votes
+            .get(&slot)
+            .is_none_or(|(known, _)| ballot > *known && !self.bugs.has(Mutant::EarliestVoteWins));
+        if is_latest {
+            self.votes.insert(slot, (ballot, value));
+        }
     }
 
     /// Returns the acceptors with missing parts, each with its first missing slot.
@@ -138,9 +147,7 @@ impl Promises {
         let mut gaps = 0_u64;
         for (slot, (ballot, value)) in self.votes.range(known.next()..) {
             let gap = slot.0 - at.0 - 1;
-            if gap > 0 && self.bugs.has(Mutant::GapEndsRecovery) {
-                break;
-            }
+            mutant! { if wrong::gap_ends_recovery(self.bugs, gap) { break } }
             gaps = gaps.saturating_add(gap);
             if gaps > GAPS_MAX {
                 return None;

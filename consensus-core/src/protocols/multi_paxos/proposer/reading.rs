@@ -8,9 +8,11 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{leading::Leading, state::State};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -28,12 +30,14 @@ impl Config {
     /// Returns for how long a leader may rely on an acceptor's promise to refuse other ballots. The
     /// acceptor keeps it for an election timeout by its own clock, which may be faster.
     pub(in crate::protocols::multi_paxos) fn lease_length(&self) -> Duration {
-        let ignores = self.has_bug(Mutant::LeaseIgnoresDrift);
-        lease_length(self.election_timeout(), if ignores { 0 } else { self.clock_drift() })
+        let drift = self.clock_drift();
+        mutant! { let drift = wrong::lease_ignores_drift(self, drift) }
+        lease_length(self.election_timeout(), drift)
     }
 
     /// Returns the largest value that enough acceptors have reached for every phase 1 quorum to
     /// contain one of them.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     fn reached<T: Ord + Copy + Default>(
         &self,
         off_by_one: Mutant,
@@ -42,11 +46,9 @@ impl Config {
         let mut values: Vec<T> = self.acceptors().map(reached).collect();
         values.sort_unstable();
         // The acceptors before this position are fewer than a phase 1 quorum.
-        let short_by = usize::from(self.has_bug(off_by_one));
-        values
-            .get((self.rival_prepare() - 1 + short_by).min(values.len() - 1))
-            .copied()
-            .unwrap_or_default()
+        let position = self.rival_prepare() - 1;
+        mutant! { let position = wrong::one_acceptor_less(self, off_by_one, position) }
+        values.get(position.min(values.len() - 1)).copied().unwrap_or_default()
     }
 }
 
@@ -77,11 +79,8 @@ impl Leading {
                 out.push(Effect::ReadReady { ticket, at: self.chosen() });
             } else if self.reads.len() >= limit {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
-            } else if state.config.has_bug(Mutant::ReadUnconfirmed) && self.knows_all(state) {
-                out.push(Effect::ReadReady { ticket, at: self.chosen() });
-            } else if state.config.has_bug(Mutant::ReadJoinsRunningRound) {
-                self.reads.join(ticket);
             } else {
+                mutant! { if wrong::takes_read(state, self, ticket, out) { continue } }
                 self.reads.push(ticket);
             }
         }
@@ -146,17 +145,18 @@ impl Leading {
                 reply_read_index(state, follower, id, at, out);
             }
         }
-        if self.reads.start(now, self.chosen(), false) {
+        if self.reads.start(now, self.chosen()) {
             self.broadcast_heartbeat(state, now, out);
         }
     }
 
     /// Returns whether this leader knows all values that earlier leaders may have chosen.
-    fn knows_all(&self, state: &State) -> bool {
+    pub(super) fn knows_all(&self, state: &State) -> bool {
         self.chosen() >= self.first_own_slot || state.config.has_bug(Mutant::ReadBeforeRecovery)
     }
 
     /// Notes an acceptor's promise to refuse other ballots, from its answer to heartbeat `round`.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     fn on_promise(
         &mut self,
         state: &State,
@@ -170,8 +170,7 @@ impl Leading {
         }
         let Some(promise) = promise else { return };
         let Some(sent) = self.rounds.began(round) else { return };
-        let late = state.config.has_bug(Mutant::LeaseTimedAtAnswer);
-        let sent = if late { now } else { sent };
+        mutant! { let sent = wrong::lease_timed_at_answer(state, sent, now) }
         // The two nodes may be configured differently: the shorter time counts.
         let length = state.config.lease_length().min(promise);
         let until = self.promised.entry(acceptor).or_default();

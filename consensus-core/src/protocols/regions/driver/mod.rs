@@ -7,6 +7,8 @@ mod leaders;
 mod places;
 mod replicas;
 mod spans;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::time::Duration;
 

@@ -5,14 +5,16 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Action, Round, Row,
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, sorted, time::Time},
+    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, sorted, time::Time},
     contract::process::GroupId,
-    protocols::regions::{Command, Mutant, Size, root_of, splits::name_after_split},
+    protocols::regions::{Command, Size, root_of, splits::name_after_split},
     state::effects::EFFECTS_FROM,
 };
 
@@ -231,11 +233,8 @@ impl<'a> Round<'a> {
         let is_quiet = lower_size.bytes + upper_size.bytes <= limits.split_bytes / 4
             && lower_size.calls + upper_size.calls <= limits.split_calls / 4
             && lower_size.key_percent + upper_size.key_percent < MERGED_KEY_PERCENT_LIMIT;
-        let wait = if self.map.bugs.has(Mutant::MergedAtOnce) {
-            Duration::ZERO
-        } else {
-            limits.merge_after
-        };
+        let wait = limits.merge_after;
+        mutant! { let wait = wrong::merged_at_once(self.map.bugs, wait) }
         if !has_lasted(&mut self.times(upper).quiet, is_quiet, now, wait) {
             return;
         }

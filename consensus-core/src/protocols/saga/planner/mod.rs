@@ -5,6 +5,8 @@
 //! durable. So another executor can continue the saga from its log at any point.
 
 mod replay;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +25,11 @@ use super::{
     record::{Entry, Epoch, Order, Reason, Record, Seq},
     state::{Contradiction, Direction, OrderError, Standing, State},
 };
-use crate::base::{bug_switch::Bugs, sorted::SortedMap, time::Time};
+use crate::base::{
+    bug_switch::{Bugs, mutant},
+    sorted::SortedMap,
+    time::Time,
+};
 
 /// A saga that is run by an executor.
 #[derive(Clone, Debug)]
@@ -239,17 +245,11 @@ impl Saga {
     ) {
         // All attempts have the same effect, so the reply to an earlier attempt counts, too.
         let Some(pending) = self.pending_requests.get(&key.step).copied() else { return };
-        if pending.key.op != key.op
-            || self.round(pending) != self.round(PendingRequest { key, ..pending })
-        {
+        let is_same_round = pending.key.round == key.round || self.bugs.has(Mutant::KeyOfAttempt);
+        if pending.key.op != key.op || !is_same_round {
             return;
         }
-        let outcome = match outcome {
-            AttemptOutcome::Unknown if self.bugs.has(Mutant::UnknownIsRejected) => {
-                AttemptOutcome::Rejected(Bytes::new())
-            }
-            other => other,
-        };
+        mutant! { let outcome = wrong::unknown_is_rejected(self.bugs, outcome) }
         let step = key.step;
         let attempts = self.attempts(step, key.op);
         let record = match (key.op, outcome) {
@@ -280,11 +280,6 @@ impl Saga {
         } else if is_refused && self.class(step) == Class::Retriable {
             self.write(now, Record::Unresolved { step, attempts }, out);
         }
-    }
-
-    /// Returns the round of a request; 0 with the known bug that gives each attempt its own key.
-    fn round(&self, pending: PendingRequest) -> u32 {
-        if self.bugs.has(Mutant::KeyOfAttempt) { 0 } else { pending.key.round }
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
@@ -364,12 +359,10 @@ impl Saga {
     }
 
     fn is_ready(&self, id: StepId) -> bool {
-        let skips_wait = self.bugs.has(Mutant::PivotBeforeAll) && self.class(id) == Class::Pivot;
-        let named = |before: &StepId| {
-            !skips_wait || self.graph.step(id).is_some_and(|step| step.after.contains(before))
-        };
-        let mut before = self.graph.before(id).filter(named);
-        before.all(|before| self.state.standing(before) == Standing::Done)
+        self.graph.before(id).all(|before| {
+            mutant! { if wrong::pivot_before_all(self, id, before) { return true } }
+            self.state.standing(before) == Standing::Done
+        })
     }
 
     /// Undoes the saga. First waits for the answers to all requests that were sent. Then undoes, in
@@ -383,13 +376,10 @@ impl Saga {
                 continue;
             }
             let phase = self.pending_requests.get(&id).map(|pending| pending.phase);
-            if matches!(phase, Some(Phase::Asked { .. })) {
+            let is_asked = matches!(phase, Some(Phase::Asked { .. }));
+            mutant! { let is_asked = is_asked || wrong::asked_on_the_way_back(self, id, now) }
+            if is_asked {
                 unresolved = true;
-            } else if self.bugs.has(Mutant::AskedOnTheWayBack) {
-                unresolved = true;
-                if phase.is_none() {
-                    self.schedule_request(id, Op::Action, 1, now);
-                }
             } else {
                 self.pending_requests.remove(&id);
                 let attempts = self.attempts(id, Op::Action);
@@ -423,7 +413,7 @@ impl Saga {
             Op::Action => of.round,
             Op::Undo => of.undo_round,
         };
-        let round = if self.bugs.has(Mutant::KeyOfAttempt) { attempt - 1 } else { round };
+        mutant! { let round = wrong::key_of_attempt(self.bugs, round, attempt) }
         let key = EffectKey { saga: self.id, step, op, round };
         let after = self.last;
         let phase = Phase::Resting(at);

@@ -6,9 +6,11 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-use super::{CHOSEN, Config, Control, LEARNER, Message, Number, Proposal, Record, mutant::Mutant};
+#[cfg(feature = "mutants")]
+use super::wrong;
+use super::{CHOSEN, Config, Control, LEARNER, Message, Number, Proposal, Record};
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
         log::Decided,
@@ -64,8 +66,7 @@ impl Learner {
         if self.chosen.is_some() || !self.config.acceptors().is_voter(from) {
             return;
         }
-        let counted = self.acceptors_of(&proposal);
-        let from = self.config.counted_for(from, &counted, Mutant::LEARNED_TWICE);
+        mutant! { let from = wrong::learn_twice(&self.config, from, &self.acceptors_of(&proposal)) }
         // The acceptor has accepted a proposal of the same or a higher number since, so this
         // message is old.
         let known: Option<Number> = self.accepted.get(&from).map(Proposal::number);
@@ -87,9 +88,9 @@ impl Learner {
     /// Returns the acceptors that have accepted this proposal. The same value under another number
     /// is another proposal (PAX-P03).
     fn acceptors_of(&self, proposal: &Proposal) -> BTreeSet<NodeId> {
-        let across = self.config.has_bug(Mutant::VALUE_ACROSS_NUMBERS);
         let same = |accepted: &Proposal| {
-            accepted == proposal || across && accepted.value == proposal.value
+            mutant! { if wrong::across_numbers(&self.config, accepted, proposal) { return true } }
+            accepted == proposal
         };
         let same = self.accepted.iter().filter(|(_, accepted)| same(accepted));
         same.map(|(node, _)| *node).collect()

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{ACCEPTOR, Config, LEARNER, PROPOSER, mutant::Mutant};
 use crate::{
+    base::bug_switch::mutant,
     contract::{
         membership::voters::NodeId,
         process::{Address, RoleId},
@@ -14,8 +17,9 @@ use crate::{
 impl Config {
     /// Returns the pauses of a role, starting with the shortest.
     pub(super) fn pause(&self, seat: RoleId) -> Pause {
-        let pause = Pause::new(self.seed(), seat, self.retry(), self.pause_max());
-        pause.fixed(self.has_bug(Mutant::PauseFixed))
+        let longest = self.pause_max();
+        mutant! { let longest = wrong::pause_fixed(self, longest) }
+        Pause::new(self.seed(), seat, self.retry(), longest)
     }
 
     /// Returns the address of a node's proposer.
@@ -37,28 +41,16 @@ impl Config {
         Address { node, seat }
     }
 
-    /// Returns the node for which an answer counts. With the bug `doubles`, a repeated answer
-    /// counts for another node.
-    pub(super) fn counted_for(
-        &self,
-        from: NodeId,
-        counted: &BTreeSet<NodeId>,
-        doubles: Mutant,
-    ) -> NodeId {
-        let mut others = self.acceptors().voters().filter(|other| !counted.contains(other));
-        let doubled = self.has_bug(doubles) && counted.contains(&from);
-        if doubled { others.next().unwrap_or(from) } else { from }
-    }
-
     /// Tells whether these nodes include at least `needed` acceptors.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn has_quorum(
         &self,
         needed: usize,
         off_by_one: Mutant,
         nodes: &BTreeSet<NodeId>,
     ) -> bool {
-        let short_by = usize::from(self.has_bug(off_by_one));
+        mutant! { let needed = wrong::one_less(self, off_by_one, needed) }
         let counted = nodes.iter().filter(|node| self.acceptors().is_voter(**node)).count();
-        counted >= needed.saturating_sub(short_by).max(1)
+        counted >= needed.max(1)
     }
 }

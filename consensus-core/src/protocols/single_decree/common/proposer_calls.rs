@@ -2,9 +2,11 @@
 
 use std::mem;
 
-use super::{CHOSEN, Phase, mutant::Mutant, proposer::Proposer};
+#[cfg(feature = "mutants")]
+use super::wrong;
+use super::{CHOSEN, Phase, proposer::Proposer};
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -32,16 +34,10 @@ impl Proposer {
             if !self.admit(ticket, out) {
                 continue;
             }
-            match &mut self.phase {
-                Phase::Preparing(running)
-                    if self.config.has_bug(Mutant::ReadJoinsRunningBallot) =>
-                {
-                    running.reads.push(ticket);
-                }
-                // Promises that were given before the read arrived do not show what was chosen
-                // since.
-                _ => self.reads.push(ticket),
-            }
+            mutant! { if wrong::read_joins_running_ballot(self, ticket) { continue } }
+            // The read waits for the next ballot. Promises that were given before it arrived do not
+            // show what was chosen since.
+            self.reads.push(ticket);
         }
         self.start_ballot_if_needed(now, out);
     }

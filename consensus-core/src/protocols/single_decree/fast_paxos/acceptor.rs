@@ -5,12 +5,14 @@ use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Ballot, Config, Control, Message, Proposal, Record, Round, acceptor_records::AcceptorRecords,
     mutant::Mutant,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -26,7 +28,7 @@ use crate::{
 /// sent only after it is durable.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
-    config: Config,
+    pub(super) config: Config,
     /// The ballot of the last promise. At the start this is the first ballot.
     promised: Ballot,
     voted: Option<Proposal>,
@@ -151,12 +153,7 @@ impl Acceptor {
         }
         let voted = self.voted.as_ref().map(|voted| voted.round);
         if voted.is_some_and(|round| round.ballot == self.promised) {
-            if let Some(round) = voted
-                && round.is_fast()
-                && self.config.has_bug(Mutant::VotesAgain)
-            {
-                return self.vote(Proposal { round, value }, out);
-            }
+            mutant! { if wrong::votes_again(self, voted, value, out) { return } }
             return self.report_vote(out);
         }
         self.proposed.get_or_insert(value);
@@ -181,7 +178,7 @@ impl Acceptor {
         self.voted.as_ref().is_none_or(|voted| voted.round < round)
     }
 
-    fn vote(&mut self, proposal: Proposal, out: &mut Effects<Self>) {
+    pub(super) fn vote(&mut self, proposal: Proposal, out: &mut Effects<Self>) {
         let token = self.retained.persist(Record::Voted(proposal.clone()), out);
         self.store_vote(token, proposal);
         self.report_vote(out);

@@ -3,12 +3,17 @@
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     config::Config,
     mutant::Mutant,
     round::{Kind, Proposal},
 };
-use crate::{base::sorted::SortedMap, contract::membership::voters::NodeId};
+use crate::{
+    base::{bug_switch::mutant, sorted::SortedMap},
+    contract::membership::voters::NodeId,
+};
 
 /// What a coordinator may propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,11 +35,8 @@ impl Config {
     /// for at most one value.
     pub(super) fn choice(&self, answers: &SortedMap<NodeId, Option<Proposal>>) -> Choice {
         let votes = || answers.values().flatten();
-        let rounds = votes().map(|vote| vote.round);
-        let lowest = self.has_bug(Mutant::LowestRoundPicked);
-        let Some(last) = (if lowest { rounds.min() } else { rounds.max() }) else {
-            return Choice::Anything;
-        };
+        let Some(last) = votes().map(|vote| vote.round).max() else { return Choice::Anything };
+        mutant! { let last = wrong::lowest_round_picked(self, votes(), last) }
         let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
         for vote in votes().filter(|vote| vote.round == last) {
             *counts.entry(&vote.value).or_default() += 1;
@@ -57,10 +59,10 @@ impl Config {
     /// acceptors have answered. The number grows with `answers`.
     fn choosable_from(&self, answers: usize) -> usize {
         let all = self.acceptors().voters().len();
-        let of_quorum = self.has_bug(Mutant::ThresholdOfQuorum);
-        let answers = if of_quorum { self.quorums().prepare() } else { answers };
-        let more = usize::from(self.has_bug(Mutant::ChoosableOffByOne));
-        (answers + self.quorums().accept(Kind::Fast)).saturating_sub(all).max(1) + more
+        mutant! { let answers = wrong::threshold_of_quorum(self, answers) }
+        let needed = (answers + self.quorums().accept(Kind::Fast)).saturating_sub(all).max(1);
+        mutant! { let needed = wrong::choosable_off_by_one(self, needed) }
+        needed
     }
 
     /// Tells whether these votes show that no value of the fast round can be chosen any more: a

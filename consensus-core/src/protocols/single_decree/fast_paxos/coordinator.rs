@@ -9,6 +9,8 @@ use std::{
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     choice::Choice,
     config::Config,
@@ -18,7 +20,7 @@ use super::{
     round::{Kind, Proposal, Round},
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -109,13 +111,11 @@ impl Proposer {
         };
         self.phase = Phase::Preparing(preparing);
         self.send(out);
-        if self.config.has_bug(Mutant::PhaseOneSkipped) {
-            self.decide(now, out);
-        }
+        mutant! { wrong::phase_one_skipped(self, now, out) }
     }
 
     /// Sends the current phase's request to all acceptors that have not answered.
-    fn send(&self, out: &mut Effects<Self>) {
+    pub(super) fn send(&self, out: &mut Effects<Self>) {
         let (message, answered): (Message, BTreeSet<NodeId>) = match &self.phase {
             Phase::Preparing(Preparing { ballot, promised, .. }) => {
                 (Message::Prepare { ballot: *ballot }, promised.keys().copied().collect())
@@ -166,8 +166,7 @@ impl Proposer {
             return;
         }
 
-        let known = running.promised.keys().copied().collect();
-        let from = self.config.counted_for(from, &known, Mutant::DuplicatePromiseCounts);
+        mutant! { let from = wrong::duplicate_promise(&self.config, from, &running.promised) }
         running.promised.insert(from, voted);
         if self.config.has_promises(&running.promised.keys().copied().collect()) {
             self.decide(now, out);
@@ -177,20 +176,15 @@ impl Proposer {
     /// Phase 2a: proposes the value that may be chosen. If no acceptor has voted, it opens the fast
     /// round, or proposes the value of this node's caller if fast rounds have failed for that
     /// (2.2.2, 3.1).
-    fn decide(&mut self, now: Time, out: &mut Effects<Self>) {
+    pub(super) fn decide(&mut self, now: Time, out: &mut Effects<Self>) {
         let Phase::Preparing(preparing) = mem::replace(&mut self.phase, Phase::Idle) else {
             unreachable!("promises are counted in phase 1 only")
         };
         let Preparing { ballot, promised, reads, .. } = preparing;
-        let choice = match self.config.choice(&promised) {
-            Choice::Bound(_) if self.config.has_bug(Mutant::AnyThoughChoosable) => Choice::Anything,
-            choice => choice,
-        };
-        let overlooks = self.value.is_none() && self.config.has_bug(Mutant::ReadOverlooksVotes);
+        let choice = self.config.choice(&promised);
+        mutant! { let choice = wrong::votes_overlooked(self, choice, &reads) }
         let own_value = if self.fast_tries_exhausted() { self.value.clone() } else { None };
-        if let Some(value) = self.pick_value(choice, own_value)
-            && (!overlooks || reads.is_empty())
-        {
+        if let Some(value) = self.pick_value(choice, own_value) {
             // The reads must wait until the value is chosen.
             self.reads.extend(reads);
             return self.accept(now, ballot, value, out);
@@ -210,11 +204,10 @@ impl Proposer {
     /// Returns the value to propose in a classic round. If any value is possible, returns
     /// `else_this`.
     fn pick_value(&self, choice: Choice, else_this: Option<Bytes>) -> Option<Bytes> {
-        let own_first = self.config.has_bug(Mutant::OwnValueFirst);
+        mutant! { let choice = wrong::own_value_first(&self.config, choice) }
         match choice {
             Choice::Anything => else_this,
             Choice::Free(most) => Some(self.value.clone().unwrap_or(most)),
-            Choice::Bound(_) if own_first && self.value.is_some() => self.value.clone(),
             Choice::Bound(bound) => Some(bound),
         }
     }
@@ -243,27 +236,26 @@ impl Proposer {
             return;
         }
         let stale_counts = self.config.has_bug(Mutant::StaleVoteCounts);
-        let doubles = Mutant::DuplicateVoteCounts;
         match &mut self.phase {
             Phase::Open(Open { ballot, votes, until }) => {
                 if vote.round != Round::fast(*ballot) && !stale_counts {
                     return;
                 }
-                let known = votes.keys().copied().collect();
-                let from = self.config.counted_for(from, &known, doubles);
+                mutant! { let from = wrong::duplicate_vote(&self.config, from, votes.keys()) }
                 votes.entry(from).or_insert_with(|| vote.value.clone());
                 until.get_or_insert(now + self.config.retry());
                 self.count_votes(now, &vote.value, out);
             }
             Phase::Accepting { proposal, voted, .. } => {
                 if proposal == vote || stale_counts {
-                    voted.insert(self.config.counted_for(from, voted, doubles));
+                    mutant! { let from = wrong::duplicate_vote(&self.config, from, voted.iter()) }
+                    voted.insert(from);
                     if self.config.has_votes(Kind::Classic, voted) {
                         let proposal = proposal.clone();
-                        return self.report_chosen(&proposal, out);
+                        self.report_chosen(&proposal, out);
                     }
                 }
-                self.change_value_late(vote, out);
+                mutant! { wrong::late_vote_counts(self, vote, out) }
             }
             Phase::Idle | Phase::Resting { .. } | Phase::Preparing(_) | Phase::Done => {}
         }
@@ -291,9 +283,8 @@ impl Proposer {
     fn recover_from_collision(&mut self, now: Time, out: &mut Effects<Self>) -> bool {
         let Phase::Open(Open { ballot, votes, .. }) = &self.phase else { return false };
         let voted: BTreeSet<NodeId> = votes.keys().copied().collect();
-        let waits_for_all = self.config.has_bug(Mutant::CollisionNeedsAll);
-        let all = self.config.acceptors().voters().len();
-        if !self.config.has_recovery(&voted) || waits_for_all && voted.len() < all {
+        mutant! { if wrong::collision_needs_all(&self.config, voted.len()) { return false } }
+        if !self.config.has_recovery(&voted) {
             return false;
         }
 
@@ -307,19 +298,6 @@ impl Proposer {
         true
     }
 
-    /// Lets a late vote change the proposed value, for a known bug.
-    fn change_value_late(&mut self, vote: &Proposal, out: &mut Effects<Self>) {
-        if !self.config.has_bug(Mutant::LateVoteCounts) {
-            return;
-        }
-        if let Phase::Accepting { proposal, .. } = &mut self.phase
-            && Round::fast(proposal.round.ballot) == vote.round
-        {
-            proposal.value = vote.value.clone();
-            self.send(out);
-        }
-    }
-
     /// Sends the chosen proposal to all learners.
     fn report_chosen(&mut self, proposal: &Proposal, out: &mut Effects<Self>) {
         for learner in self.config.learners().voters() {
@@ -331,6 +309,7 @@ impl Proposer {
     }
 
     /// Gives up a ballot that an acceptor refuses, since a later one has started.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn on_nack(
         &mut self,
         now: Time,
@@ -342,9 +321,7 @@ impl Proposer {
         if self.phase().1 != Some(ballot) || !self.config.acceptors().is_voter(from) {
             return;
         }
-        if self.config.has_bug(Mutant::NackCountsAsPromise) {
-            return self.on_promise(now, from, ballot, None, out);
-        }
+        mutant! { if wrong::nack_counts(self, now, from, ballot, out) { return } }
 
         self.round = self.round.max(promised.round);
         let until = now + self.pause.draw();

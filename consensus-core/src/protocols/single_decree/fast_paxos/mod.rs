@@ -91,6 +91,8 @@ mod round;
 mod rules;
 mod simulation;
 mod wire;
+#[cfg(feature = "mutants")]
+mod wrong;
 
 // These files are compiled for this protocol, with its own types.
 #[path = "../common/acceptor_records.rs"]
@@ -113,6 +115,9 @@ mod record_wire;
 mod role;
 #[path = "../common/simulated.rs"]
 mod simulated;
+#[cfg(feature = "mutants")]
+#[path = "../common/wrong.rs"]
+mod wrong_in_common;
 
 pub use acceptor::Acceptor;
 pub use config::{Builder, Config};

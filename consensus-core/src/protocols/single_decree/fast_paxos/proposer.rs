@@ -5,6 +5,8 @@ use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Control, PROPOSER,
     config::{Config, FIRST},
@@ -15,7 +17,7 @@ use super::{
     record::Record,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -182,9 +184,7 @@ impl Process for Proposer {
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
         let (mut round, written) = last_round(records, "a coordinator used a round twice")?;
-        if config.has_bug(Mutant::RoundForgottenOnRestart) {
-            round = Round::default();
-        }
+        mutant! { round = wrong::round_forgotten_on_restart(&config, round) }
         // After a restart, a coordinator does not know what it has proposed in the first ballot, so
         // it does not continue that ballot.
         let is_new = round == Round::default() && !config.has_bug(Mutant::FirstBallotPrepared);

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Kind, Number, config::Config, mutant::Mutant, rules::ConfigError};
 use crate::{
+    base::bug_switch::mutant,
     contract::membership::voters::{Members, NodeId},
     protocols::single_decree::paxos,
 };
@@ -111,8 +114,8 @@ impl Config {
 
     /// Tells whether enough acceptors have voted for a proposal, for a learner.
     pub(super) fn has_chosen(&self, round: Number, voted: &BTreeSet<NodeId>) -> bool {
-        let all_alike = self.has_bug(Mutant::FastQuorumLikeClassic);
-        let kind = if all_alike { Kind::Classic } else { round.kind };
+        let kind = round.kind;
+        mutant! { let kind = wrong::fast_quorum_like_classic(self, kind) }
         self.has_quorum(self.quorums().accept(kind), Mutant::LearnQuorumOffByOne, voted)
     }
 }

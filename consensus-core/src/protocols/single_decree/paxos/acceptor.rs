@@ -2,12 +2,14 @@
 
 use std::hash::{Hash, Hasher};
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Ballot, Config, Control, Message, Proposal, Record, acceptor_records::AcceptorRecords,
     mutant::Mutant,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -143,9 +145,7 @@ impl Acceptor {
     /// Tells whether it has given a promise to a later ballot than this one.
     fn is_behind(&self, ballot: Ballot) -> bool {
         self.promised.is_some_and(|promised| {
-            if self.config.has_bug(Mutant::RoundsAlone) {
-                return ballot.round < promised.round;
-            }
+            mutant! { if wrong::rounds_alone(&self.config, ballot, promised) { return false } }
             ballot < promised
         })
     }

@@ -105,6 +105,7 @@ crate::base::bug_switch::mutants! {
 }
 
 /// The names of these bugs in the files that both protocols share.
+#[cfg(feature = "mutants")]
 impl Mutant {
     pub(super) const LEARNED_TWICE: Self = Self::DuplicateAcceptedCounts;
     pub(super) const VALUE_ACROSS_NUMBERS: Self = Self::ValueAcrossBallots;

@@ -8,12 +8,14 @@ use std::{
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{
     Ballot, Control, PROPOSER, Proposal, Round, config::Config, message::Message, mutant::Mutant,
     proposer_rounds::last_round, record::Record,
 };
 use crate::{
-    base::time::Time,
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         log::Index,
@@ -148,7 +150,7 @@ impl Proposer {
     }
 
     /// Sends the current phase's request to all acceptors that have not answered.
-    fn send(&self, out: &mut Effects<Self>) {
+    pub(super) fn send(&self, out: &mut Effects<Self>) {
         let (message, answered) = match &self.phase {
             Phase::Preparing(Preparing { ballot, promised, .. }) => {
                 (Message::Prepare { ballot: *ballot }, promised)
@@ -165,12 +167,12 @@ impl Proposer {
                 message: message.clone(),
                 // The ballot's record is durable before the ballot is sent, so that a crash cannot
                 // lead to its reuse.
-                after: if skips_durability { None } else { Some(self.written) },
+                after: (!skips_durability).then_some(self.written),
             });
         }
     }
 
-    fn on_promise(
+    pub(super) fn on_promise(
         &mut self,
         now: Time,
         from: NodeId,
@@ -178,45 +180,29 @@ impl Proposer {
         accepted: Option<Proposal>,
         out: &mut Effects<Self>,
     ) {
-        let stale_counts = self.config.has_bug(Mutant::StalePromiseCounts);
         let Phase::Preparing(running) = &mut self.phase else {
             // The value of this ballot is fixed (PAX-P07).
-            return self.change_value_late(ballot, accepted, out);
+            mutant! { wrong::late_promise_counts(self, ballot, accepted, out) }
+            return;
         };
-        let present = running.ballot == ballot || stale_counts;
+        let present = running.ballot == ballot || self.config.has_bug(Mutant::StalePromiseCounts);
         if !present || !self.config.acceptors().is_voter(from) {
             return;
         }
 
-        let doubles = Mutant::DuplicatePromiseCounts;
-        running.promised.insert(self.config.counted_for(from, &running.promised, doubles));
-        let first_counts = self.config.has_bug(Mutant::FirstAcceptedProposed);
+        mutant! { let from = wrong::duplicate_promise(&self.config, from, &running.promised) }
+        running.promised.insert(from);
         if let Some(accepted) = accepted {
-            match &running.highest {
-                Some(known) if first_counts || known.ballot >= accepted.ballot => {}
-                Some(_) | None => running.highest = Some(accepted),
+            let is_highest = running.highest.as_ref().is_none_or(|known| {
+                accepted.ballot > known.ballot
+                    && !self.config.has_bug(Mutant::FirstAcceptedProposed)
+            });
+            if is_highest {
+                running.highest = Some(accepted);
             }
         }
         if self.config.has_promises(&running.promised) {
             self.accept(now, out);
-        }
-    }
-
-    /// Lets a late promise change the proposed value, for a known bug.
-    fn change_value_late(
-        &mut self,
-        ballot: Ballot,
-        accepted: Option<Proposal>,
-        out: &mut Effects<Self>,
-    ) {
-        if !self.config.has_bug(Mutant::LatePromiseCounts) {
-            return;
-        }
-        if let (Phase::Accepting { proposal, .. }, Some(accepted)) = (&mut self.phase, accepted)
-            && proposal.ballot == ballot
-        {
-            proposal.value = accepted.value;
-            self.send(out);
         }
     }
 
@@ -227,15 +213,9 @@ impl Proposer {
             unreachable!("promises are counted in phase 1 only")
         };
         let Preparing { ballot, highest, reads, .. } = preparing;
-        let own_first = self.config.has_bug(Mutant::OwnValueFirst);
         let found = highest.map(|highest| highest.value);
-        let value = match (&self.value, found) {
-            (Some(own), Some(found)) => Some(if own_first { own.clone() } else { found }),
-            (None, Some(found)) => Some(found),
-            (own, None) => own.clone(),
-        };
-        let overlooks = self.value.is_none() && self.config.has_bug(Mutant::ReadOverlooksAccepted);
-        let value = if overlooks && !reads.is_empty() { None } else { value };
+        mutant! { let found = found.filter(|_| !wrong::overlooks_accepted(self, &reads)) }
+        let value = found.or_else(|| self.value.clone());
         let Some(value) = value else {
             // Nothing was chosen when the first acceptor promised, and these reads arrived before
             // that.
@@ -261,8 +241,8 @@ impl Proposer {
             return;
         }
 
-        let doubles = Mutant::DuplicateAcceptedCounts;
-        counted.insert(self.config.counted_for(from, counted, doubles));
+        mutant! { let from = wrong::duplicate_accepted_counts(&self.config, from, counted) }
+        counted.insert(from);
         if self.config.has_accepted(counted) {
             let proposal = proposal.clone();
             for learner in self.config.learners().voters() {
@@ -275,6 +255,7 @@ impl Proposer {
     }
 
     /// Gives up a ballot that an acceptor refuses, since a later one has started (2.2, end).
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     fn on_nack(
         &mut self,
         now: Time,
@@ -286,9 +267,7 @@ impl Proposer {
         if self.phase().1 != Some(ballot) || !self.config.acceptors().is_voter(from) {
             return;
         }
-        if self.config.has_bug(Mutant::NackCountsAsPromise) {
-            return self.on_promise(now, from, ballot, None, out);
-        }
+        mutant! { if wrong::nack_counts(self, now, from, ballot, out) { return } }
 
         self.round = self.round.max(promised.round);
         let until = now + self.pause.draw();
@@ -359,10 +338,8 @@ impl Process for Proposer {
         _: Time,
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut round, written) = last_round(records, "a proposer used a round twice")?;
-        if config.has_bug(Mutant::RoundForgottenOnRestart) {
-            round = Round::default();
-        }
+        let (round, written) = last_round(records, "a proposer used a round twice")?;
+        mutant! { let round = wrong::round_forgotten_on_restart(&config, round) }
         Ok(Self {
             pause: config.pause(PROPOSER),
             config,
