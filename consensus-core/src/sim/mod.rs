@@ -13,49 +13,24 @@
 //! [`linearizability`] checks histories that were recorded elsewhere, without a log. Reads may be
 //! held to a weaker level ([`levels`]), and a history may be checked key by key ([`partition`]).
 //!
-//! # Files
+//! # Folders
 //!
 //! For every simulation:
-//! * `plan.rs`: what a caller asks for.
-//! * `engine.rs`, `group.rs`: virtual time, the queue of events, and the record of a run; what
-//!   every simulated group does.
-//! * `network.rs`, `machine.rs`: how the network delays, loses and repeats messages; whether a
-//!   node's process runs, and its clocks.
+//! * `common/`: the plan; virtual time, the network and the machines; the trace and the report; how
+//!   a failing run is made small.
+//! * `workloads/`: which operations callers send; the state machine of runs without a user's own;
+//!   splits and merges of a family of the user's states.
 //! * `protocols/sim_hooks/`: random numbers, the kinds of fault, and what a protocol gives the
 //!   simulator: its [`Judge`], and the hook for an [`Adversary`].
-//! * `operations.rs`, `trace.rs`, `report.rs`: what callers asked and were told; what happened,
-//!   event by event; the report of a run.
-//! * `shrinking.rs`: how a failing run is made small.
 //!
 //! For protocols that replicate a log:
-//! * `script.rs`: what a seed makes of a plan: the environment, the faults and the calls.
-//! * `world.rs`, `event.rs`: the group, and its events.
-//! * `host.rs`, `node.rs`, `writing.rs`, `service.rs`: a node; its process; its journal; its
-//!   server. `callers.rs`: its callers.
-//! * `journal_disk.rs`, `snapshot_disk.rs`, `snapshots.rs`: the disks of the journal and of
-//!   snapshots; taking, reading and removing snapshots.
-//! * `fault_events.rs`, `lease_faults.rs`, `membership.rs`: what each fault does; faults against
-//!   leases; changes of membership.
-//! * `rollout.rs`, `releases.rs`, `disks.rs`, `clocks.rs`: several releases of the program in one
-//!   group; disks that are replaced by older copies; wall clocks that run ahead.
-//! * `byzantine.rs`: keys, and which replicas lie. `key_changes.rs` changes the keys.
-//! * `log_checker.rs`: whether what callers were told agrees with the log.
-//! * `effects.rs`, `effect_model.rs`: subscribers and the receivers of messages; which timers,
-//!   events and messages the log must give.
-//! * `runner.rs`: one run.
-//! * `moves.rs`: splits and merges of a family of the user's states.
-//! * `workload.rs`, `store.rs`: which operations callers send; the state machine of runs without a
-//!   user's own.
+//! * `log/`: what a seed makes of a plan; the group, its events and its callers; one run.
+//! * `node/`: a node with its process, its server, its journal and its snapshots.
+//! * `faults/`: what each fault does; changes of members, releases and keys; replicas that lie.
+//! * `checks/`: whether what callers and subscribers were told agrees with the log.
 //!
-//! For protocols that decide one value:
-//! * `decision_script.rs`: what a seed makes of a plan.
-//! * `decision.rs`, `multi_role_host.rs`, `decision_effects.rs`, `decision_faults.rs`,
-//!   `decision_checker.rs`: the group; a node with its roles and their disks; effects; faults; the
-//!   check at the end.
-//!
-//! `saga/` simulates sagas, `transaction/` transactions across groups. `linearizability.rs`,
-//! `search.rs`, `window.rs`, `levels.rs`, `partition.rs`, `models.rs` and `history.rs` check
-//! recorded histories.
+//! `decision/` simulates protocols that decide one value, `eventual/` eventual groups, `saga/`
+//! sagas, and `transaction/` transactions across groups. `histories/` checks recorded histories.
 //!
 //! # How a run is drawn
 //!
@@ -175,99 +150,56 @@
 //! and other functions that need much code are inline, as are their callers. With the feature
 //! `mutants` they are not: our own tests use the optimized copies in this crate (`compiled.rs`).
 
-pub mod history;
-pub mod levels;
-pub mod linearizability;
-pub mod models;
-pub mod partition;
-
-mod byzantine;
-mod callers;
-mod clocks;
-mod commuting;
+mod checks;
+mod common;
 #[cfg(all(feature = "mutants", not(test)))]
 #[doc(hidden)]
 pub mod compiled;
 mod decision;
-mod decision_checker;
-mod decision_effects;
-mod decision_faults;
-mod decision_script;
-mod disks;
-mod effect_model;
-mod effects;
-mod engine;
-mod event;
 mod eventual;
-
-mod failure;
-mod fault_events;
-mod group;
-mod host;
-mod journal_disk;
-mod key_changes;
-mod lease_faults;
-mod leases;
-mod log_checker;
-mod machine;
-mod membership;
-mod moves;
-mod multi_role_host;
-mod network;
+mod faults;
+mod histories;
+mod log;
 mod node;
-mod operations;
-mod operators;
-mod order;
-mod plan;
-mod presence;
-mod releases;
-mod report;
-mod rollout;
-mod runner;
 mod saga;
-mod script;
-mod search;
-mod served;
-mod service;
-mod shrinking;
-mod sites;
-mod snapshot_disk;
-mod snapshots;
-mod store;
-mod trace;
 mod transaction;
-mod transactional;
-mod window;
-mod workload;
-mod world;
-mod writing;
+mod workloads;
 
-pub use decision::{decide, shrink_decisions};
-pub use decision_script::DECISION_FAULTS;
+pub use checks::order::in_true_time;
+pub use common::{
+    failure::{Failure, Flaw},
+    operations::{Asked, Ended},
+    plan::{Builder, NODES_MAX, Plan, PlanError},
+    report::Report,
+    served::{Reads, Served},
+    shrinking::{Shrunk, shrink},
+    trace::{Line, What},
+};
+pub use decision::{
+    script::DECISION_FAULTS,
+    world::{decide, shrink_decisions},
+};
 pub use eventual::{Subject, eventual, eventual_faults, shrink_eventual};
-pub use failure::{Failure, Flaw};
-#[doc(hidden)]
-pub use moves::move_keys;
-pub use operations::{Asked, Ended};
-pub use order::in_true_time;
-pub use plan::{Builder, NODES_MAX, Plan, PlanError};
-pub use report::Report;
-pub use runner::{Run, run};
+pub use histories::{
+    history, levels, linearizability, models, partition, search::REMEMBERED_MAX, window::Window,
+};
+pub use log::{
+    runner::{Run, run},
+    sites::Sites,
+};
 pub use saga::{
     SAGA_FAULTS, Tally as SagaTally, sagas, sagas_with_tally as sagas_told, shrink_sagas,
 };
-pub use search::REMEMBERED_MAX;
-pub use served::{Reads, Served};
-pub use shrinking::{Shrunk, shrink};
-pub use sites::Sites;
-pub use store::{Change, Look, Store, StoreFamily, StoreWorkload};
-pub use trace::{Line, What};
 pub use transaction::{
     TRANSACTION_FAULTS, Tally as TransactionTally, shrink_transactions, transactions,
     transactions_with_tally,
 };
-pub use window::Window;
-pub use workload::{Body, Made, Operation, Workload};
+#[doc(hidden)]
+pub use workloads::moves::move_keys;
+pub use workloads::{
+    store::{Change, Look, Store, StoreFamily, StoreWorkload},
+    workload::{Body, Made, Operation, Workload},
+};
 
 #[deprecated(note = "renamed to `DecisionConfig`")]
 pub use self::DecisionConfig as Seating;

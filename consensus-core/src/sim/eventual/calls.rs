@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use super::{
-    super::{Flaw, plan::Plan, trace::What, workload::Body},
+    super::Flaw,
     Subject,
     causal::{SESSIONS, Session},
     history::{Changes, KEYS, PerKey},
-    model,
-    model::Command,
+    model::{self, Command},
     world::{Checked, Event, OPERATIONS, World},
 };
 use crate::{
@@ -17,6 +16,10 @@ use crate::{
     protocols::{
         eventual::{Action, Answered, Failure, Input, Level, Request},
         sim_hooks::random::Random,
+    },
+    sim::{
+        common::{plan::Plan, trace::What},
+        workloads::workload::Body,
     },
     state::{effects::EffectQuery, scan::KeyRange},
 };

@@ -5,10 +5,7 @@
 
 use std::time::Duration;
 
-use super::{
-    super::{plan::Plan, trace::What},
-    world::{Checked, Event, Node, World},
-};
+use super::world::{Checked, Event, Node, World};
 use crate::{
     base::time::Time,
     contract::{membership::voters::NodeId, process::Token},
@@ -19,6 +16,7 @@ use crate::{
             incident::Incident,
         },
     },
+    sim::common::{plan::Plan, trace::What},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -27,11 +27,13 @@ use bytes::Bytes;
 use world::World;
 
 use super::{
-    failure::Failure,
-    plan::Plan,
-    report::Report,
-    shrinking::{Shrunk, shrink_operations},
-    workload::Body,
+    common::{
+        failure::Failure,
+        plan::Plan,
+        report::Report,
+        shrinking::{Shrunk, shrink_operations},
+    },
+    workloads::workload::Body,
 };
 use crate::protocols::{
     eventual::Machine,

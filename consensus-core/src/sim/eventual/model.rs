@@ -8,10 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    super::workload::Body,
-    history::{Change, Changes},
-};
+use super::history::{Change, Changes};
 use crate::{
     base::{interface::Interface, msgpack::read_value},
     protocols::{
@@ -21,6 +18,7 @@ use crate::{
         },
         sim_hooks::random::Random,
     },
+    sim::workloads::workload::Body,
     state::state_machine::{Cx, StateMachine},
 };
 

@@ -6,12 +6,7 @@ use std::{
 };
 
 use super::{
-    super::{
-        Failure, Flaw,
-        engine::Engine,
-        plan::Plan,
-        trace::{What, nanoseconds},
-    },
+    super::{Failure, Flaw},
     Subject,
     calls::Call,
     causal::{SESSIONS, Session},
@@ -39,6 +34,11 @@ use crate::{
             fault::{Fault, Faults},
             random::Random,
         },
+    },
+    sim::common::{
+        engine::Engine,
+        plan::Plan,
+        trace::{What, nanoseconds},
     },
     state::{
         dot::Writer,

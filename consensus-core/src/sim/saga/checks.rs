@@ -1,15 +1,14 @@
 //! Checks of each effect when it happens, and of each saga when it has ended.
 
-use super::{
-    super::{
+use super::{participant::Effect, world::World};
+use crate::{
+    protocols::saga::{
+        Class, Direction, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict,
+    },
+    sim::common::{
         failure::{Failure, Flaw},
         trace::What,
     },
-    participant::Effect,
-    world::World,
-};
-use crate::protocols::saga::{
-    Class, Direction, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict,
 };
 
 impl<const LAZY: bool> World<LAZY> {

@@ -6,20 +6,22 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    super::{
-        failure::{Failure, Flaw},
-        trace::What,
-    },
     graphs::below,
     nested::StepRequest,
     world::{COORDINATOR, Executor, SimEvent, TICK, World},
 };
-use crate::protocols::{
-    saga::{
-        Age, AppendError, Call, Effect, Entry, Epoch, Event, Order, Place, Record, Request, Saga,
-        SagaId, Seq, StepId,
+use crate::{
+    protocols::{
+        saga::{
+            Age, AppendError, Call, Effect, Entry, Epoch, Event, Order, Place, Record, Request,
+            Saga, SagaId, Seq, StepId,
+        },
+        sim_hooks::fault::Fault,
     },
-    sim_hooks::fault::Fault,
+    sim::common::{
+        failure::{Failure, Flaw},
+        trace::What,
+    },
 };
 
 impl<const LAZY: bool> World<LAZY> {

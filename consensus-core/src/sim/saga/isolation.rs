@@ -2,12 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    super::failure::{Failure, Flaw},
-    nested::StepRequest,
-    world::World,
+use super::{nested::StepRequest, world::World};
+use crate::{
+    protocols::saga::{Effect, Entry, Record, Saga, SagaId, Standing, StepId, Verdict},
+    sim::common::failure::{Failure, Flaw},
 };
-use crate::protocols::saga::{Effect, Entry, Record, Saga, SagaId, Standing, StepId, Verdict};
 
 impl<const LAZY: bool> World<LAZY> {
     /// Checks a saga that begins. It must begin once, and no other saga that uses one of its keys

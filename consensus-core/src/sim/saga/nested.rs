@@ -10,16 +10,18 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    super::failure::Failure,
     graphs::{Definition, below, happens},
     world::{SimEvent, World},
 };
-use crate::protocols::{
-    saga::{
-        AttemptOutcome, EffectKey, Epoch, Op, Order, Parent, Place, SagaId, Start, StartError,
-        StepId, Verdict,
+use crate::{
+    protocols::{
+        saga::{
+            AttemptOutcome, EffectKey, Epoch, Op, Order, Parent, Place, SagaId, Start, StartError,
+            StepId, Verdict,
+        },
+        sim_hooks::fault::Fault,
     },
-    sim_hooks::fault::Fault,
+    sim::common::failure::Failure,
 };
 
 /// An attempt at a step that is a saga, or at its compensation.

@@ -9,15 +9,7 @@ use std::{
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 
 use super::{
-    super::{
-        failure::{Failure, Flaw},
-        plan::Plan,
-        report::Report,
-        served::Reads,
-        trace::{Trace, What},
-    },
-    graphs,
-    graphs::{Definition, below, happens},
+    graphs::{self, Definition, below, happens},
     nested::{SagaStates, StepRequest},
     participant::Participant,
 };
@@ -30,6 +22,13 @@ use crate::{
             Seq, Verdict,
         },
         sim_hooks::fault::{Counts, Fault, Faults},
+    },
+    sim::common::{
+        failure::{Failure, Flaw},
+        plan::Plan,
+        report::Report,
+        served::Reads,
+        trace::{Trace, What},
     },
 };
 

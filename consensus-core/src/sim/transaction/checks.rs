@@ -6,10 +6,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
-    super::{
-        failure::{Failure, Flaw},
-        trace::What,
-    },
     accounts::{Account, Command},
     calls::{ACCOUNTS, Act, Step, name},
     model::{Contradiction, Site},
@@ -19,6 +15,10 @@ use crate::{
     base::{
         codec::{Decode, put_u64},
         msgpack::read_value,
+    },
+    sim::common::{
+        failure::{Failure, Flaw},
+        trace::What,
     },
     state::{
         keyed::ForKey,

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    super::{failure::Failure, trace::What},
     calls::{Ask, Transaction, name},
     groups::{content_of, id_of, participant},
     requests::{Content, Waiter},
@@ -19,6 +18,7 @@ use crate::{
     },
     contract::log::Index,
     protocols::sim_hooks::fault::Fault,
+    sim::common::{failure::Failure, trace::What},
     state::{
         replica::Reply,
         transaction::{

@@ -10,10 +10,6 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    super::{
-        failure::{Failure, Flaw},
-        host::{Server, ServerInput},
-    },
     accounts::{Account, Accounts, Command},
     calls::{ACCOUNTS, Act, GROUPS, SERVICE, Step, name},
     requests::{Content, Message, Waiter},
@@ -26,8 +22,7 @@ use crate::{
         sorted::SortedSet,
         time::{Time, WallTime},
     },
-    client,
-    client::{Attempt, Attempted, Request, Response},
+    client::{self, Attempt, Attempted, Request, Response},
     contract::{
         log::{Decided, Index},
         membership::{Membership, voters::NodeId},
@@ -35,8 +30,11 @@ use crate::{
         read::ReadLevel,
     },
     protocols::sim_hooks::fault::Fault,
-    server,
-    server::{Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput},
+    server::{self, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput},
+    sim::{
+        common::failure::{Failure, Flaw},
+        node::host::{Server, ServerInput},
+    },
     state::{
         replica::{
             AnyReplica, Body, ClockReading, Envelope, Reply, StateType, Versions,

@@ -21,7 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub use world::Tally;
 use world::World;
 
-use super::{
+use super::common::{
     failure::Failure,
     plan::Plan,
     report::Report,

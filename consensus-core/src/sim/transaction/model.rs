@@ -12,7 +12,6 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    super::failure::Flaw,
     accounts::Account,
     calls::{ACCOUNTS, Act, Part, Step, Transaction},
     groups::id_of,
@@ -25,6 +24,7 @@ use crate::{
         time::{Time, WallTime},
     },
     contract::log::Index,
+    sim::common::failure::Flaw,
     state::{
         replica::{Reply, encode_reply},
         state_machine::{Cx, StateMachine},

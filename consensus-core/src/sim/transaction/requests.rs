@@ -6,7 +6,6 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    super::failure::Failure,
     calls::GROUPS,
     world::{SimEvent, World},
 };
@@ -14,6 +13,7 @@ use crate::{
     base::{codec::Encode, time::Time},
     contract::log::Index,
     protocols::sim_hooks::fault::Fault,
+    sim::common::failure::Failure,
     state::{
         replica::{Body, Envelope, Rejection, Reply, RequestId, SessionId},
         transaction::{Effect, TransactionId},

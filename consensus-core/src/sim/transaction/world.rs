@@ -6,15 +6,7 @@ use std::{
 };
 
 use super::{
-    super::{
-        failure::{Failure, Flaw},
-        plan::Plan,
-        report::Report,
-        served::Reads,
-        trace::{Trace, What},
-    },
-    calls,
-    calls::{Ask, GROUPS},
+    calls::{self, Ask, GROUPS},
     coordinators::{Attempt, CallState},
     groups::Group,
     model::Model,
@@ -29,6 +21,13 @@ use crate::{
     protocols::sim_hooks::{
         fault::{Counts, Fault, Faults},
         random::Random,
+    },
+    sim::common::{
+        failure::{Failure, Flaw},
+        plan::Plan,
+        report::Report,
+        served::Reads,
+        trace::{Trace, What},
     },
     state::{
         replica::Reply,

@@ -1,0 +1,226 @@
+//! Callers: what they ask nodes for, and how their operations end.
+
+use super::{event::Event, script::RequestedLevel, world::World};
+use crate::{
+    base::time::Time,
+    client::{Answered, Ask, CallError},
+    contract::{error::Outcome, membership::voters::NodeId, read::ReadLevel},
+    protocols::log_protocol::LogProtocol,
+    sim::{
+        Failure,
+        common::{
+            operations::{Ended, rejection},
+            trace::What,
+        },
+        node::host::Caller,
+        workloads::{transactional, workload::Body},
+    },
+    state::replica::Rejection,
+};
+
+impl<P: LogProtocol> World<'_, P> {
+    pub(crate) fn on_call(&mut self, call: usize) -> Result<(), Failure> {
+        let Some(planned) = self.script.calls.get(call).cloned() else { return Ok(()) };
+        let nodes = self.responsive_nodes();
+        let Some(node) = nodes.get(planned.pick as usize % nodes.len().max(1)).copied() else {
+            // No node can be called.
+            let pause = self.script.environment.election_timeout / 4;
+            self.engine.schedule_in(pause, Event::Call(call));
+            return Ok(());
+        };
+        let deadline = self.engine.now + planned.time_limit;
+        let (level, after) = self.level(planned.read_level);
+        let operation =
+            self.engine.operations.begin(self.engine.now, planned.body, planned.key, deadline);
+        self.engine.operations.set_read_level(operation, level, after);
+        if self.script.environment.leases.has_excess_drift() {
+            self.engine.operations.allow_stale_lease_read(operation);
+        }
+        self.note_call(node, operation);
+        self.send_operation(node, operation);
+        Ok(())
+    }
+
+    /// Returns the level at which a query reads, and the operation whose token it uses, if it uses
+    /// one.
+    fn level(&self, requested: RequestedLevel) -> (ReadLevel, Option<usize>) {
+        match requested {
+            RequestedLevel::Level(level) => (level, None),
+            RequestedLevel::AfterCommand(pick) => match self.engine.operations.token(pick) {
+                Some((operation, index)) => (ReadLevel::After { index }, Some(operation)),
+                None => (ReadLevel::Linearizable, None),
+            },
+        }
+    }
+
+    fn responsive_nodes(&self) -> Vec<NodeId> {
+        let nodes = self
+            .hosts
+            .iter()
+            .filter(|(node, host)| host.machine.is_responsive() && self.must_serve(**node));
+        nodes.map(|(node, _)| *node).collect()
+    }
+
+    /// Records a call in the trace.
+    fn note_call(&mut self, node: NodeId, operation: usize) {
+        let process = self.engine.operations.get(operation).map_or(0, |asked| asked.process);
+        let workload = self.workload;
+        let text =
+            self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.level));
+        self.engine.note(Some(node), [12, operation as u64, process], || What::Call {
+            operation: operation as u64,
+            process,
+            text: text.map_or_else(String::new, |(body, level)| {
+                transactional::describe(workload, &body) + &describe_level(&body, level)
+            }),
+        });
+    }
+
+    /// Sends an operation to a node.
+    fn send_operation(&mut self, node: NodeId, operation: usize) {
+        if self.lacks_command(node, operation) {
+            return self.end(operation, Err(CallError::Rejected(Rejection::Malformed)));
+        }
+        let Some(asked) = self.engine.operations.get(operation) else { return };
+        let now = self.engine.now;
+        let mut time_limit = asked.deadline.since(now);
+        let ask = match (&asked.body, &asked.key) {
+            (Body::Query(query), _) => Ask::Query { query: query.clone(), level: asked.level },
+            (Body::Command(command), None) => Ask::Command(command.clone()),
+            (Body::Command(command), Some(key)) => {
+                // With an idempotency key, the caller may retry at another node. So the first one
+                // gets half of the time.
+                time_limit = time_limit / 2 + self.script.environment.election_timeout / 8;
+                Ask::Keyed { key: key.clone(), command: command.clone() }
+            }
+        };
+        self.host(node).calls.insert(operation);
+        self.queue_call(node, ask, Caller::Operation(operation), time_limit);
+    }
+
+    /// Ends an operation, or asks another node where its key allows that.
+    pub(crate) fn end(&mut self, operation: usize, result: Result<Answered, CallError>) {
+        let ended = match result {
+            Ok(Answered { reply, index }) => {
+                self.engine.operations.record_token(operation, index);
+                Ended::Ok(reply)
+            }
+            Err(error) => match error.outcome() {
+                Outcome::Applied => Ended::Applied(rejection(&error)),
+                Outcome::NotApplied if matches!(error, CallError::Unanswered(_)) => {
+                    Ended::Unanswered(rejection(&error))
+                }
+                Outcome::NotApplied => match self.engine.operations.get(operation) {
+                    Some(asked) if asked.may_be_in_log => Ended::Unknown(error.to_string()),
+                    Some(_) | None => Ended::NotApplied(error.to_string()),
+                },
+                Outcome::Unknown => return self.on_unknown_outcome(operation, error.to_string()),
+            },
+        };
+        self.finish(operation, ended);
+    }
+
+    fn finish(&mut self, operation: usize, ended: Ended) {
+        let workload = self.workload;
+        let body = self.engine.operations.get(operation).map(|asked| asked.body.clone());
+        let (code, digest) = match &ended {
+            Ended::Ok(reply) => (0, twox_hash::XxHash3_64::oneshot(reply)),
+            Ended::Applied(_) | Ended::Unanswered(_) => (1, 0),
+            Ended::NotApplied(_) => (2, 0),
+            Ended::Unknown(_) => (3, 0),
+        };
+        let described = ended.clone();
+        self.engine.note(None, [13, operation as u64, code ^ digest], || What::Return {
+            operation: operation as u64,
+            text: match (described, body) {
+                (Ended::Ok(reply), Some(body)) => {
+                    transactional::describe_reply(workload, &body, &reply)
+                }
+                (Ended::Ok(_), None) => String::new(),
+                (Ended::Applied(why), _) => format!("applied, no reply: {why}"),
+                (Ended::Unanswered(why), _) => format!("no answer: {why}"),
+                (Ended::NotApplied(why), _) => format!("not applied: {why}"),
+                (Ended::Unknown(why), _) => format!("unknown: {why}"),
+            },
+        });
+        let probed = self.engine.operations.take_probe(operation);
+        let was_answered = matches!(ended, Ended::Ok(_) | Ended::Applied(_) | Ended::Unanswered(_));
+        let asked =
+            self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.deadline));
+        self.engine.operations.end(operation, self.engine.now, ended);
+        // The node's session may have expired, or too many calls may be waiting. A later attempt
+        // succeeds.
+        if let (Some(node), Some((body, deadline)), false) = (probed, asked, was_answered) {
+            self.engine.operations.add_probe_retry(node);
+            let pause = self.script.environment.election_timeout / 4;
+            self.engine.schedule_in(pause, Event::Probe(node, body, deadline));
+        }
+    }
+
+    /// Handles the end of the node that was asked: the outcome of the operation is unknown.
+    pub(crate) fn interrupt(&mut self, operation: usize) {
+        let why = "the node that received the call has stopped";
+        self.on_unknown_outcome(operation, why.to_owned());
+    }
+
+    fn on_unknown_outcome(&mut self, operation: usize, why: String) {
+        self.engine.operations.set_may_be_in_log(operation);
+        let Some(asked) = self.engine.operations.get(operation) else { return };
+        let again = asked.deadline > self.engine.now && asked.returned.is_none();
+        let keyed = asked.key.is_some();
+        let is_query = matches!(asked.body, Body::Query(_));
+        let nodes = self.responsive_nodes();
+        let next = nodes.get(operation % nodes.len().max(1)).copied();
+        match next {
+            Some(node) if again && (keyed || is_query) => self.send_operation(node, operation),
+            Some(_) | None => self.finish(operation, Ended::Unknown(why)),
+        }
+    }
+
+    /// Asks every node for each probe, after all faults are repaired.
+    pub(crate) fn probe(&mut self) {
+        let deadline = self.engine.now + self.service_within();
+        for node in self.serving_nodes() {
+            for body in self.script.probes.clone() {
+                self.send_probe(node, body, deadline);
+            }
+        }
+    }
+
+    pub(crate) fn on_probe(&mut self, node: NodeId, body: Body, deadline: Time) {
+        // The probe stays unanswered, and the run fails because of that.
+        if deadline <= self.engine.now {
+            return;
+        }
+        if !self.host(node).machine.is_up() && self.must_serve(node) {
+            let pause = self.script.environment.election_timeout / 4;
+            self.engine.schedule_in(pause, Event::Probe(node, body, deadline));
+            return;
+        }
+        self.engine.operations.remove_probe_retry(node);
+        // The node may have been removed meanwhile, or may have found that a fault has damaged its
+        // disk.
+        if self.must_serve(node) {
+            self.send_probe(node, body, deadline);
+        }
+    }
+
+    /// Asks a node for an operation that it must answer.
+    fn send_probe(&mut self, node: NodeId, body: Body, deadline: Time) {
+        let operation = self.engine.operations.begin(self.engine.now, body, None, deadline);
+        self.note_call(node, operation);
+        self.engine.operations.add_probe(node, operation);
+        self.send_operation(node, operation);
+    }
+}
+
+/// Describes the level of a query, if it is weaker than linearizable.
+pub(crate) fn describe_level(body: &Body, level: ReadLevel) -> String {
+    match level {
+        _ if matches!(body, Body::Command(_)) => String::new(),
+        ReadLevel::Linearizable => String::new(),
+        ReadLevel::Lease => " (from a lease)".to_owned(),
+        ReadLevel::Stale { max_lag } => format!(" (at most {max_lag:?} old)"),
+        ReadLevel::After { index } => format!(" (after {index})"),
+    }
+}
