@@ -36,9 +36,10 @@ pub use crate::{
     },
     state::{
         effects::{
-            context::{Arrival, arrival_of, send_ticket},
+            context::{arrival_of, send_ticket},
             sinks::{INDIRECT_STARTS_FACTOR, SINK_REPLIES_FROM, SinkLimits},
         },
+        items::Arrival,
         keyed::read_map_length,
         replica::{
             export::{ExportedState, SavedHead},

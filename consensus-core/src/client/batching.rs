@@ -9,9 +9,12 @@ use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, Mutant, call
 use crate::{
     base::time::{Time, WallTime},
     contract::error::SubmitError,
-    state::replica::{
-        BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, KEY_BYTES_MAX, Rejection,
-        copy_reply,
+    state::{
+        replica::{
+            BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, KEY_BYTES_MAX,
+            Rejection,
+        },
+        reply::copy_reply,
     },
 };
 

@@ -71,7 +71,7 @@ impl DecodedCommands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{sim::Store, state::replica::Typed};
+    use crate::{sim::Store, state::any_state::Typed};
 
     fn batch(count: u64) -> Box<dyn Commands> {
         Box::new(Typed::<Store>::Batch((0..count).map(|_| None).collect()))

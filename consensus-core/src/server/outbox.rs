@@ -20,8 +20,8 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::{ENTRY_LIMIT, EffectCommand, Item, Kind, Spans},
-        keyed::split_key,
         replica::{AnyReplica, Mutant},
+        request::split_key,
         spans::{Routes, Span},
     },
 };

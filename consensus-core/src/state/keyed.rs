@@ -10,18 +10,15 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::{codec::to_compact, interface::Interface, msgpack::write_reply},
+    base::{interface::Interface, msgpack::write_reply},
     contract::read::ReadLevel,
     state::{
-        effects::Options,
         index::{IndexedStates, Indexes, LazyIndexes, Values},
-        state_machine::{Cx, Key, StateError, StateMachine, read_state},
-        transaction::Parts,
+        items::Options,
+        parts::{Key, Parts},
+        state_machine::{Cx, StateError, StateMachine, read_state},
     },
 };
-
-/// The maximum length of the key of a new state. With each byte escaped, it still fits into a URL.
-pub const STATE_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The states of a group, by their keys. A key without a state has the default state.
 ///
@@ -337,40 +334,10 @@ pub fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
     }
 }
 
-/// Encodes a [`ForKey`] whose operation is encoded already.
-pub(crate) fn with_key(key: &str, operation: &[u8]) -> Vec<u8> {
-    [&[0x92][..], &to_compact(key), operation].concat()
-}
-
-/// Returns an operation without the key that [`ForKey`] adds. Other bytes are returned unchanged.
-pub(crate) fn without_key(encoded: &[u8]) -> &[u8] {
-    split_key(encoded).map_or(encoded, |(_, operation)| operation)
-}
-
-/// Returns the key and the operation of an encoded [`ForKey`].
-#[inline]
-pub(crate) fn split_key(encoded: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (marker, rest) = encoded.strip_prefix(&[0x92])?.split_first()?;
-    let (length, rest) = match marker {
-        0xa0..=0xbf => (usize::from(marker & 0x1f), rest),
-        0xd9 => rest.split_first().map(|(length, rest)| (usize::from(*length), rest))?,
-        0xda => {
-            let (length, rest) = rest.split_first_chunk()?;
-            (usize::from(u16::from_be_bytes(*length)), rest)
-        }
-        0xdb => {
-            let (length, rest) = rest.split_first_chunk()?;
-            (u32::from_be_bytes(*length) as usize, rest)
-        }
-        _ => return None,
-    };
-    rest.split_at_checked(length)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::state_machine::operation_name;
+    use crate::state::{request::without_key, state_machine::operation_name};
 
     // Goal: the name of an operation is found behind a key of any length.
     #[test]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    effects::{EXAMINED_MAX, PAGE_LIMIT},
+use crate::state::{
+    items::{EXAMINED_MAX, PAGE_LIMIT},
     rows::Order,
 };
 

@@ -1,12 +1,11 @@
 //! The interface of an application's state: a deterministic state machine, which is replicated.
 
-use std::{fmt, io::Read, marker::PhantomData};
+use std::{io::Read, marker::PhantomData};
 
 use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 /// The reason why an encoded state cannot be decoded as the requested type.
 pub use rmp_serde::decode::Error as StateError;
 use serde::{Serialize, de::DeserializeOwned};
-use smol_str::{SmolStr, ToSmolStr};
 
 use crate::{
     base::{
@@ -16,11 +15,11 @@ use crate::{
     contract::{log::Index, process::GroupId, read::ReadLevel},
     state::{
         dot::{Dot, Writer},
-        effects::{Collected, Options},
         fields::{encoded_fields, unknown_fields},
         index::{Definition, IndexedStates, Values},
-        keyed::without_key,
-        transaction::Parts,
+        items::{Collected, Options},
+        parts::{Key, Parts},
+        request::without_key,
     },
 };
 
@@ -337,43 +336,6 @@ pub fn operation_name(encoded: &[u8]) -> Option<&str> {
         (_, _) => return None,
     };
     std::str::from_utf8(text.get(..length)?).ok()
-}
-
-/// A part of a state machine's state.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(SmolStr);
-
-impl Key {
-    /// Creates the key of a part. Parts with the same name count as one part, which is always safe.
-    pub fn new(name: impl fmt::Display) -> Self {
-        Self(name.to_smolstr())
-    }
-
-    /// Does what [`Self::new`] does, without the cost of formatting.
-    pub(crate) fn of_text(name: &str) -> Self {
-        Self(SmolStr::new(name))
-    }
-
-    pub(crate) fn into_text(self) -> String {
-        self.0.into()
-    }
-
-    /// Returns the name.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl std::borrow::Borrow<str> for Key {
-    fn borrow(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
 }
 
 /// The context of a command: the information that it may use besides the state and its arguments.

@@ -26,7 +26,8 @@ use crate::{
     state::{
         dot::{Dot, Writer},
         effects::EffectQuery,
-        replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
+        replica::{SCOPED_KEYS_FROM, scoped_to_state},
+        request::unquoted,
         rows::Order,
         state_machine::Cx,
     },

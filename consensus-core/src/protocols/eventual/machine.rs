@@ -22,7 +22,8 @@ use crate::{
     state::{
         effects::EffectQuery,
         index::{Definition, Values},
-        replica::{Rejection, encode_reply, export::ExportedState},
+        replica::{Rejection, export::ExportedState},
+        reply::encode_reply,
         state_machine::{Cx, StateMachine, operation_name},
     },
 };

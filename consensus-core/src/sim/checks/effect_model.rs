@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     base::time::WallTime,
     sim::log::effects::Observed,
-    state::effects::{Collected, ENTRY_LIMIT, Item, Kind, Tables},
+    state::{
+        effects::{ENTRY_LIMIT, Item, Kind, Tables},
+        items::Collected,
+    },
 };
 
 #[derive(Clone, Default)]

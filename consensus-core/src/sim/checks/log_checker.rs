@@ -29,12 +29,12 @@ use crate::{
     },
     state::{
         effects::{EFFECTS_FROM, EffectCommand},
-        keyed::with_key,
         replica::{
             AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
             Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, commuting_key,
-            encode_reply,
         },
+        reply::encode_reply,
+        request::with_key,
         state_machine::{Cx, operation_name},
         transaction::{Position, Site},
     },

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     base::msgpack::read_value,
-    state::state_machine::{Key, StateMachine},
+    state::{parts::Key, state_machine::StateMachine},
 };
 
 /// Groups the operations of a history by key, as places in the history. If an operation has no key,

@@ -36,11 +36,12 @@ use crate::{
         node::host::{Server, ServerInput},
     },
     state::{
+        parts::Key,
         replica::{
             AnyReplica, Body, ClockReading, Envelope, Reply, StateType, Versions,
             invariants::Checks,
         },
-        state_machine::{Key, StateMachine},
+        state_machine::StateMachine,
         transaction::{
             Action, Answer, Mutant, Participant, Parts, TransactionCommand, TransactionId,
             scope::KeyTask,

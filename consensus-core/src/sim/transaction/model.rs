@@ -26,7 +26,8 @@ use crate::{
     contract::log::Index,
     sim::common::failure::Flaw,
     state::{
-        replica::{Reply, encode_reply},
+        replica::Reply,
+        reply::encode_reply,
         state_machine::{Cx, StateMachine},
         transaction::{Role, TransactionId},
     },

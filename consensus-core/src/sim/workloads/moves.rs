@@ -18,12 +18,13 @@ use crate::{
     sim::Random,
     state::{
         effects::EffectCommand,
-        keyed::{Keyed, with_key},
+        keyed::Keyed,
         replica::{
             self, AnyReplica, AnyState, Envelope, GroupCommand, Reply, RequestId, SessionId,
             StateType, Versions,
             invariants::{Checks, check_replica},
         },
+        request::with_key,
         spans::{
             Action, HandOver, Layout, Next, Plan, Progress, Span, invariants::check_hand_over,
         },

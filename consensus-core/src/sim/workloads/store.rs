@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::workload::{Body, Operation, Workload};
 use crate::{
     base::{
-        interface,
-        interface::{Argument, Interface},
+        interface::{self, Argument, Interface},
         msgpack::read_value,
     },
     protocols::sim_hooks::random::Random,
     state::{
-        keyed::{ForKey, Keyed, without_key},
+        keyed::{ForKey, Keyed},
         replica::Program,
+        request::without_key,
         state_machine::{Cx, StateMachine},
     },
 };

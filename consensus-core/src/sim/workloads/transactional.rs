@@ -14,7 +14,8 @@ use crate::{
     contract::read::ReadLevel,
     protocols::sim_hooks::random::Random,
     state::{
-        effects::{Collected, EffectCommand},
+        effects::EffectCommand,
+        items::Collected,
         replica::{AnyState, GroupCommand, Reply, StateType},
         state_machine::operation_name,
         transaction::{Answer, Call, Site, TransactionCommand, TransactionId, carry_out},

@@ -10,10 +10,7 @@
 //! that fire timers and deliver messages. Each of these may be late or repeated without harm.
 
 pub(crate) mod context;
-mod item;
-mod item_list;
 mod moves;
-mod options;
 mod requests;
 pub(crate) mod sinks;
 mod tables;
@@ -22,18 +19,15 @@ mod timers;
 #[cfg(feature = "mutants")]
 mod wrong;
 
-pub(crate) use context::Collected;
 pub use context::{KeyTarget, Recipient, Sink, Target};
-pub use item::{Item, Kind};
-pub use item_list::ItemList;
 pub use moves::Spans;
 pub(crate) use moves::{Remainder, Staged};
-pub use options::{Emits, Limit, Options};
 pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
 pub use tables::Tables;
 pub(crate) use timer_rows::TimerHead;
 pub(crate) use timers::Timers;
 
+pub use super::items::{Emits, Item, ItemList, Kind, Limit, NAME_BYTES_MAX, Options, PAGE_LIMIT};
 // The former paths of these items.
 #[doc(no_inline)]
 pub use super::scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
@@ -45,17 +39,8 @@ pub const EFFECTS_FROM: u32 = 5;
 #[doc(hidden)]
 pub const FORMER_BOUNDS_FROM: u32 = 6;
 
-/// The maximum length of the name of a timer, a recipient or a singleton.
-pub const NAME_BYTES_MAX: usize = 256;
-
 /// How many timers one entry fires, and how many messages it delivers. Callers wait for so long.
 pub const ENTRY_LIMIT: Limit = Limit { items: 256, bytes: 1 << 20 };
 
-/// How many items one query returns.
-pub const PAGE_LIMIT: Limit = Limit { items: 1_000, bytes: 1 << 20 };
-
 /// With so many dead letters, a group takes no further messages.
 pub const DEAD_LETTERS_LIMIT: Limit = Limit { items: 10_000, bytes: 64 << 20 };
-
-/// How many items one entry or query looks at, if it skips most of them.
-pub(crate) const EXAMINED_MAX: usize = 16_384;

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{EXAMINED_MAX, Item, ItemList, Kind, Limit, Tables};
+use super::{Item, ItemList, Kind, Limit, Tables};
 use crate::state::{
-    keyed::split_key,
+    items::EXAMINED_MAX,
+    request::split_key,
     spans::{Layout, Ownership, Span, SpanMap},
 };
 

@@ -7,7 +7,12 @@ use super::{Item, Spans};
 use crate::{
     base::codec::{from_compact, to_compact},
     contract::process::GroupId,
-    state::{index::Lookup, keyed::split_key, replica::MARK, scan::KeyRange, spans::Span},
+    state::{
+        index::Lookup,
+        request::{MARK, split_key},
+        scan::KeyRange,
+        spans::Span,
+    },
 };
 
 /// An entry about effects. Unless stated, its reply is the number of items that it has changed.

@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
-    Collected, EXAMINED_MAX, EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers,
-    moves::SpanNumbers,
+    EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers, moves::SpanNumbers,
 };
 use crate::{
     base::{
@@ -24,7 +23,9 @@ use crate::{
     },
     contract::process::GroupId,
     state::{
-        replica::{Mutant, RestoreError},
+        items::{Collected, EXAMINED_MAX},
+        mutant::Mutant,
+        restore_error::RestoreError,
         spans::{Layout, Span},
     },
 };
@@ -41,7 +42,7 @@ pub struct Tables {
     /// proposes, so replicas may differ in it.
     pub(crate) is_outbox_shrunk: bool,
     /// The message whose command is running.
-    pub(crate) arrival: Option<super::context::Arrival>,
+    pub(crate) arrival: Option<crate::state::items::Arrival>,
     pub(crate) bugs: Bugs<Mutant>,
 }
 

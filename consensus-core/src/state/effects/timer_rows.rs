@@ -9,8 +9,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Item, item_list::Totals};
-use crate::state::rows::{Order, RowRange, RowTable, Rows, TableId};
+use super::Item;
+use crate::state::{
+    items::Totals,
+    rows::{Order, RowRange, RowTable, Rows, TableId},
+};
 
 #[derive(Clone, Debug)]
 pub(super) struct TimerRows {

@@ -4,10 +4,12 @@ use std::{borrow::Cow, sync::Arc};
 
 use super::{
     Item, ItemList,
-    item_list::Totals,
     timer_rows::{TimerHead, TimerRows},
 };
-use crate::{base::time::WallTime, state::rows::Rows};
+use crate::{
+    base::time::WallTime,
+    state::{items::Totals, rows::Rows},
+};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {

@@ -1,7 +1,7 @@
 //! Deliberately wrong code, which only tests compile. See `base/bug_switch.rs`.
 
 use super::tables::Numbers;
-use crate::{base::bug_switch::Bugs, contract::process::GroupId, state::replica::Mutant};
+use crate::{base::bug_switch::Bugs, contract::process::GroupId, state::mutant::Mutant};
 
 pub(super) fn senders_share_revision(bugs: Bugs<Mutant>, from: GroupId) -> GroupId {
     if bugs.has(Mutant::SendersShareRevision) { GroupId(0) } else { from }

@@ -13,9 +13,9 @@ use super::{
 use crate::{
     base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
     state::{
-        effects::{EXAMINED_MAX, PAGE_LIMIT},
+        items::{EXAMINED_MAX, PAGE_LIMIT},
         scan::{measure_within, successor},
-        transaction::TransactionId,
+        transaction_id::TransactionId,
     },
 };
 

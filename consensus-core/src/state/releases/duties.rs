@@ -7,16 +7,15 @@ use super::Releases;
 #[cfg(feature = "mutants")]
 use super::wrong;
 use crate::{
-    base::{bug_switch::mutant, codec::Decode},
+    base::bug_switch::mutant,
     contract::membership::{Membership, voters::NodeId},
     state::{
-        effects::EffectCommand,
+        any_state::Typed,
         replica::{
-            AnyState, Batch, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM,
-            Mutant, Replica, Typed,
+            AnyState, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Mutant,
+            Replica, check_each,
         },
         state_machine::StateMachine,
-        transaction::Call,
     },
 };
 
@@ -177,32 +176,6 @@ impl Releases {
             && (is_agreed || replica.bugs().has(Mutant::LeaderAloneSetsKeyLifetime)))
         .then_some(Duty::Raise(GroupCommand::KeyLifetime(lifetime)))
     }
-}
-
-/// Checks each of the user's commands in a request.
-pub(crate) fn check_each<E>(
-    command: &[u8],
-    mut check: impl FnMut(&[u8]) -> Result<(), E>,
-) -> Result<(), E> {
-    if !GroupCommand::is_encoded_in(command) {
-        return check(command);
-    }
-    if let Some(mut batch) = Batch::in_command(command) {
-        return batch.try_for_each(check);
-    }
-    if let Some(effect) = EffectCommand::in_request(command) {
-        return effect.commands().into_iter().try_for_each(check);
-    }
-    let Ok(
-        GroupCommand::Transaction(transaction) | GroupCommand::ScopedTransaction(transaction, _),
-    ) = GroupCommand::decode_all(Bytes::copy_from_slice(command))
-    else {
-        return Ok(());
-    };
-    transaction.calls().iter().try_for_each(|call| match call {
-        Call::Command(command) => check(command),
-        Call::Query(_) => Ok(()),
-    })
 }
 
 /// Returns the members that store commands.

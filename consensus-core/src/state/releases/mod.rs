@@ -11,7 +11,7 @@
 //! features that they know beyond version 3 of the wire protocol in their greetings and answers
 //! (`transport/features.rs`). They get no message that needs another feature.
 //!
-//! A replica stops at an entry that its program cannot read (`replica/stopped.rs`). Its state does
+//! A replica stops at an entry that its program cannot read (`state/stopped.rs`). Its state does
 //! not change any more, and later entries are kept within the limit of the backlog. The server hands
 //! over leadership and sends reads to the leader. It reports the missing feature in the log, in
 //! `status` and in `/readyz`. The replica continues after a restart with a program that can read
@@ -47,7 +47,6 @@ use std::{
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 
-pub(crate) use self::duties::check_each;
 pub use self::duties::{Duty, NotAdmitted};
 use crate::{
     base::{
@@ -57,8 +56,8 @@ use crate::{
     },
     contract::membership::voters::NodeId,
     state::{
-        keyed::without_key,
         replica::{GroupCommand, KEY_LIFETIME, Program, StateType, Versions},
+        request::without_key,
         state_machine::{StateMachine, operation_name},
     },
 };

@@ -21,9 +21,12 @@ use bytes::Bytes;
 use super::wrong;
 use super::{
     AnyState, Commands, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Mutant, Rejection, Replica,
-    Reply, StopReason, group_command::MARK, put_reply,
+    Reply, StopReason,
 };
-use crate::base::{bug_switch::mutant, codec::DecodeError};
+use crate::{
+    base::{bug_switch::mutant, codec::DecodeError},
+    state::{reply::put_reply, request::MARK},
+};
 
 /// The first version of the framework in which groups accept batches.
 pub const BATCHES_FROM: u32 = 3;

@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{AnyState, Cause, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason};
+use super::{
+    AnyState, Cause, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason, check_each,
+};
 use crate::{
     base::{
         bug_switch::mutant, codec::to_compact, node_mutant::Mutant as NodeMutant, time::WallTime,
@@ -15,13 +17,14 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::{
-            Collected, DEAD_LETTERS_LIMIT, EFFECTS_FROM, ENTRY_LIMIT, EXAMINED_MAX, EffectCommand,
-            Item, Kind, NAME_BYTES_MAX, Spans, Tables, context::Arrival, sinks::SINK_REPLIES_FROM,
+            DEAD_LETTERS_LIMIT, EFFECTS_FROM, ENTRY_LIMIT, EffectCommand, Item, Kind,
+            NAME_BYTES_MAX, Spans, Tables, sinks::SINK_REPLIES_FROM,
         },
-        keyed::{split_key, with_key},
-        releases::check_each,
+        items::{Arrival, Collected, EXAMINED_MAX},
+        parts::Key,
+        request::{split_key, with_key},
         spans,
-        state_machine::{Cx, Key, operation_name},
+        state_machine::{Cx, operation_name},
         transaction::Parts,
     },
 };

@@ -8,7 +8,7 @@ use crate::{
     contract::log::Index,
     state::{
         effects::{EffectQuery, Item, PAGE_LIMIT, Table},
-        keyed::with_key,
+        request::with_key,
         rows::Order,
         scan::{KeyPage, KeyRange, next_at},
         spans::{Layout, Span},

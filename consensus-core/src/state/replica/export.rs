@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{AnyState, Program, REPLY_BYTES_MAX, Replica, RestoreError};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
-    state::{effects::Tables, state_machine::Key, transaction::Parts},
+    state::{effects::Tables, parts::Key, transaction::Parts},
 };
 
 /// The answer to [`EffectQuery::Export`](crate::effects::EffectQuery::Export). A failure is a part

@@ -20,13 +20,11 @@ use crate::{
     state::{
         effects::EffectCommand,
         replica::{Batch, EnvelopeRef, Versions, repair::RepairStep},
-        spans::Step,
-        transaction::{TransactionCommand, TransactionId, scope::KeyTask},
+        request::MARK,
+        spans::{Ownership, Step},
+        transaction::{Call, TransactionCommand, TransactionId, scope::KeyTask},
     },
 };
-
-/// The first byte of an encoded [`GroupCommand`].
-pub(crate) const MARK: u8 = 0xc1;
 
 /// The second byte of an encoded [`GroupCommand::Transaction`].
 const TRANSACTION_TAG: u8 = 4;
@@ -197,6 +195,21 @@ impl TransactionCommand {
     }
 }
 
+impl Ownership {
+    /// Returns a group's ownership after an entry of its log, given the ownership before it. `None`
+    /// stands for a group that has had no step of a hand-over. Recovery uses this to learn a copy's
+    /// span from its log, since it lacks the type of the state and cannot run a replica.
+    ///
+    /// It also accepts steps that a replica refuses because of its data. The span is still right,
+    /// since no `Release` follows such a step.
+    pub fn after_entry(known: Option<Self>, entry: &Bytes) -> Option<Self> {
+        let Some(GroupCommand::HandOver(step)) = GroupCommand::in_entry(entry) else {
+            return known;
+        };
+        Self::after_logged_step(known, step)
+    }
+}
+
 impl Encode for GroupCommand {
     fn encode(&self, out: &mut Vec<u8>) {
         out.push(MARK);
@@ -312,4 +325,30 @@ pub(super) fn take_fields(input: &mut Bytes) -> Result<Vec<String>, DecodeError>
         String::from_utf8(bytes.into()).map_err(|_| DecodeError::Invalid("name of a field"))
     };
     (0..count).map(|_| take_bytes(input).and_then(name)).collect()
+}
+
+/// Checks each of the user's commands in a request.
+pub(crate) fn check_each<E>(
+    command: &[u8],
+    mut check: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    if !GroupCommand::is_encoded_in(command) {
+        return check(command);
+    }
+    if let Some(mut batch) = Batch::in_command(command) {
+        return batch.try_for_each(check);
+    }
+    if let Some(effect) = EffectCommand::in_request(command) {
+        return effect.commands().into_iter().try_for_each(check);
+    }
+    let Ok(
+        GroupCommand::Transaction(transaction) | GroupCommand::ScopedTransaction(transaction, _),
+    ) = GroupCommand::decode_all(Bytes::copy_from_slice(command))
+    else {
+        return Ok(());
+    };
+    transaction.calls().iter().try_for_each(|call| match call {
+        Call::Command(command) => check(command),
+        Call::Query(_) => Ok(()),
+    })
 }

@@ -11,10 +11,7 @@ use twox_hash::XxHash3_64;
 use super::{AnyReplica, AnyState, keys::earlier, repair::Replacement};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
-    state::{
-        divergence::StateDigest, effects::Item, spans::Phase, state_machine::Key,
-        transaction::Parts,
-    },
+    state::{divergence::StateDigest, effects::Item, parts::Key, spans::Phase, transaction::Parts},
 };
 
 /// The largest state that a repair copies. It must fit into one message to a peer, and the group's

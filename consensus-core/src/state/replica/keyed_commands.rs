@@ -4,14 +4,14 @@ use std::{borrow::Cow, time::Duration};
 
 use super::{
     AnyState, KEYS_STAY_FROM, Rejection, Replica, Reply,
-    keys::{KeyUsage, SCOPED_KEYS_FROM, earlier, scoped_to_state, unquoted},
-    mutant::Mutant,
+    keys::{KeyUsage, SCOPED_KEYS_FROM, earlier, scoped_to_state},
 };
 use crate::{
     base::{hash::keyed_digest, time::WallTime},
     state::{
         effects::EffectCommand,
-        keyed::{split_key, with_key},
+        mutant::Mutant,
+        request::{split_key, unquoted, with_key},
         spans::Layout,
     },
 };

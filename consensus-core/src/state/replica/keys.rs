@@ -13,7 +13,6 @@
 //! In the key of a transaction that belongs to one state, 0xff follows that state.
 
 use std::{
-    borrow::Cow,
     collections::BTreeMap,
     io::{self, Write},
     ops::Range,
@@ -31,8 +30,6 @@ use super::{
     key_log::Record,
     key_rows::{KeyRows, KeySummary},
     key_table::{FoundRecord, KeyTable},
-    mutant::Mutant,
-    saved::{put_reply, take_reply},
 };
 use crate::{
     base::{
@@ -41,8 +38,10 @@ use crate::{
         time::WallTime,
     },
     state::{
-        effects::EXAMINED_MAX,
-        keyed::split_key,
+        items::EXAMINED_MAX,
+        mutant::Mutant,
+        reply::{put_reply, take_reply},
+        request::{split_key, unquoted},
         rows::Rows,
         spans::{Layout, Span},
         transaction::KeyState,
@@ -518,25 +517,6 @@ pub(crate) fn scoped_to_state(state: &[u8], key: &[u8]) -> Vec<u8> {
 /// Returns the caller's key in a result of [`scoped_to_state`]; `None` for another key.
 pub(crate) fn without_scope(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&[0xfe])?.get(size_of::<u64>()..)
-}
-
-/// Returns the content of a key that is written as a quoted string of an HTTP header (RFC 9651,
-/// section 3.3.3), and any other key unchanged.
-pub(crate) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {
-    let [b'"', quoted @ .., b'"'] = key else { return Cow::Borrowed(key) };
-    let mut plain = Vec::with_capacity(quoted.len());
-    let mut rest = quoted.iter();
-    while let Some(byte) = rest.next() {
-        plain.push(match byte {
-            b'"' => return Cow::Borrowed(key),
-            b'\\' => match rest.next() {
-                Some(escaped @ (b'"' | b'\\')) => *escaped,
-                Some(_) | None => return Cow::Borrowed(key),
-            },
-            other => *other,
-        });
-    }
-    if plain.is_empty() { Cow::Borrowed(key) } else { Cow::Owned(plain) }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::{
     },
     state::{
         index::{Lookup, LookupAnswer, Reader, Refusal},
-        keyed::with_key,
+        request::with_key,
         spans::Span,
     },
 };

@@ -15,9 +15,7 @@
 //! unchanged, except for its time. The leader corrects a wrong time ([`VoterClocks`]), so that one
 //! fast clock does not make the sessions of other clients expire.
 
-mod any_state;
 mod batch;
-mod commands;
 mod commuting;
 mod effect_commands;
 mod effect_queries;
@@ -32,20 +30,16 @@ mod key_table;
 mod keyed_commands;
 mod keys;
 mod lookups;
-mod mutant;
 mod number_jump;
 mod observer;
 mod pages;
-mod program;
 mod reading;
 pub(crate) mod repair;
-mod reply;
 mod saved;
 mod sessions;
 mod size;
 mod size_sample;
 mod spans;
-mod stopped;
 pub(crate) mod stored;
 mod transaction_keys;
 mod transactions;
@@ -56,43 +50,32 @@ mod wrong;
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
-pub use any_state::{AnyReplica, AnyState, StateType};
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
 use bytes::Bytes;
-pub(crate) use commands::Typed;
-pub use commands::{Commands, Decoded};
 #[doc(hidden)]
 pub use commuting::marked;
 pub(crate) use commuting::{commuting_key, is_marked, key_hash};
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK};
 pub use group_command::GroupCommand;
-pub(crate) use group_command::MARK;
+pub(crate) use group_command::check_each;
 pub use keys::{
     KEY_BYTES_MAX, KEY_LIFETIME, KEY_SETTINGS_FROM, KEYS_MAX, KeyUsage, LONG_REPLIES_BYTES_MAX,
     SCOPED_KEYS_FROM, SHORT_REPLY_BYTES,
 };
-pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
-#[cfg(feature = "mutants")]
-pub use mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-pub(crate) use mutant::Mutant;
+pub(crate) use keys::{scoped_to_state, without_scope};
 pub(crate) use number_jump::NUMBER_JUMP_FROM;
+pub(crate) use observer::Observation;
 #[doc(hidden)]
-pub use observer::{Cause, Observed, Observer, key_and_operation};
-pub(crate) use observer::{Observation, copy_for};
+pub use observer::key_and_operation;
 pub(crate) use pages::CopyCursor;
-pub use program::{FRAMEWORK_VERSION, Program, Versions};
-pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
-pub(crate) use reply::{copy_reply, encode_reply};
-pub use saved::{RestoreError, SaveError};
-pub(crate) use saved::{put_reply, skip_tables, take_reply};
+pub use saved::SaveError;
+pub(crate) use saved::skip_tables;
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
 #[doc(hidden)]
 pub use size::Size;
 #[doc(hidden)]
 pub use spans::with_key_of;
-pub use stopped::{StopReason, Stopped};
 #[doc(hidden)]
 pub use stored::StoredStates;
 pub use transactions::TRANSACTIONS_FROM;
@@ -100,8 +83,20 @@ pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
     keys::Keys,
-    reply::collect_reply,
     sessions::{RequestCheck, Sessions},
+};
+#[doc(hidden)]
+pub use super::any_state::{Cause, Observed, Observer};
+#[cfg(feature = "mutants")]
+pub use super::mutant::Mutant;
+#[cfg(not(feature = "mutants"))]
+pub(crate) use super::mutant::Mutant;
+pub use super::{
+    any_state::{AnyReplica, AnyState, Commands, Decoded, Program, StateType},
+    reply::{REPLY_BYTES_MAX, Rejection, Reply},
+    restore_error::RestoreError,
+    stopped::{StopReason, Stopped},
+    versions::{FRAMEWORK_VERSION, Versions},
 };
 use crate::{
     base::{
@@ -115,6 +110,7 @@ use crate::{
     },
     state::{
         effects::{EFFECTS_FROM, Tables},
+        reply::{collect_reply, encode_reply},
         spans::{Mutant as HandOverMutant, Step},
         state_machine::Cx,
         transaction::{Parts, TransactionTable},
@@ -186,7 +182,7 @@ enum Read {
 }
 
 impl Replica<()> {
-    fn without_state(state_type: &'static StateType, group: GroupId) -> Self {
+    pub(super) fn without_state(state_type: &'static StateType, group: GroupId) -> Self {
         Self {
             state_type,
             group,
@@ -220,7 +216,7 @@ impl Replica<()> {
         }
     }
 
-    fn with_state<S>(self, machine: S) -> Replica<S> {
+    pub(super) fn with_state<S>(self, machine: S) -> Replica<S> {
         Replica {
             state_type: self.state_type,
             group: self.group,
@@ -591,7 +587,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Determines which fields of the state keep their values, and resets the others to their
     /// defaults.
-    fn update_kept_fields(&mut self) {
+    pub(super) fn update_kept_fields(&mut self) {
         self.kept_fields =
             self.program.kept_fields(self.state_type, self.versions.program, &self.fields);
         self.withhold_fields();

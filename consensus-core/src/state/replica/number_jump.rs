@@ -7,8 +7,11 @@
 
 use bytes::Bytes;
 
-use super::{AnyState, Rejection, Replica, Reply, reply::encode_reply};
-use crate::base::codec::{DecodeError, put_u64, take_u8, take_u64};
+use super::{AnyState, Rejection, Replica, Reply};
+use crate::{
+    base::codec::{DecodeError, put_u64, take_u8, take_u64},
+    state::reply::encode_reply,
+};
 
 /// The framework version from which on groups know [`JumpNumbers`](super::GroupCommand).
 pub(crate) const NUMBER_JUMP_FROM: u32 = 8;

@@ -21,9 +21,10 @@ use crate::{
         time::WallTime,
     },
     state::{
-        effects::{EXAMINED_MAX, Item, Remainder},
+        effects::{Item, Remainder},
+        items::EXAMINED_MAX,
+        parts::Key,
         spans::{Action, Layout, Mutant, Step},
-        state_machine::Key,
         transaction::Parts,
     },
 };

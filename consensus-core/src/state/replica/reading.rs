@@ -6,12 +6,8 @@ use super::{
     AnyState, Commands, KEYS_STAY_FROM, Read, Replica,
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
-    group_command::DROP_EXPIRED_FROM,
-    group_command::{GroupCommand, MARK},
+    group_command::{DROP_EXPIRED_FROM, GroupCommand},
     keys::{KEY_SETTINGS_FROM, earlier},
-    mutant::Mutant,
-    program::Versions,
-    stopped::StopReason,
 };
 use crate::{
     base::{
@@ -20,10 +16,13 @@ use crate::{
     },
     state::{
         effects::EffectCommand,
-        keyed::{STATE_KEY_BYTES_MAX, split_key, with_key},
+        mutant::Mutant,
+        request::{MARK, STATE_KEY_BYTES_MAX, split_key, with_key},
         spans::Action,
         state_machine::operation_name,
+        stopped::StopReason,
         transaction::{Call, TransactionCommand, TransactionQuery, scope::KeyTask},
+        versions::Versions,
     },
 };
 

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{AnyState, MARK, Read, Replica, Reply, StopReason};
+use super::{AnyState, Read, Replica, Reply, StopReason};
 use crate::{
     base::{
         codec::{
@@ -20,7 +20,7 @@ use crate::{
         node_mutant::Mutant as NodeMutant,
     },
     contract::log::Index,
-    state::transaction::Parts,
+    state::{request::MARK, transaction::Parts},
 };
 
 /// The first version of the framework that knows repairs.

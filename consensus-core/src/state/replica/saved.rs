@@ -26,24 +26,23 @@ use rmp_serde::decode::Error;
 #[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
-    AnyState, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
+    AnyState, Replica, StopReason, TRANSACTIONS_FROM, Versions,
     group_command::{put_fields, take_fields},
     keys::{KEY_SETTINGS_FROM, Keys},
-    mutant::Mutant,
     sessions::Sessions,
 };
 use crate::{
     base::{
         bug_switch::mutant,
         codec::{
-            DecodeError, from_compact, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes,
-            take_u8, take_u32, take_u64, to_compact,
+            DecodeError, from_compact, put_all, put_u32, put_u64, take_all, take_u32, take_u64,
+            to_compact,
         },
         msgpack::{EncodeError, Nils},
         time::WallTime,
     },
     contract::log::Index,
-    state::{effects::Tables, spans::Ownership},
+    state::{effects::Tables, mutant::Mutant, restore_error::RestoreError, spans::Ownership},
 };
 
 /// The framework version from which on the tables may have 4 GiB or more.
@@ -51,30 +50,6 @@ const LONG_TABLES_FROM: u32 = 8;
 
 /// Stands in place of the length of such tables. The tables are never empty, so no length is 0.
 const LONG_LENGTH_FOLLOWS: u32 = 0;
-
-/// The reason why a replica cannot be restored from a snapshot.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RestoreError {
-    /// The snapshot cannot be read, or its chunks do not match their checksums.
-    #[error("the snapshot cannot be read: {0}")]
-    Unreadable(#[from] io::Error),
-    /// The tables before the state are invalid.
-    #[error("the snapshot is invalid: {0}")]
-    Malformed(#[from] DecodeError),
-    /// The snapshot belongs to another group.
-    #[error("the snapshot belongs to another group")]
-    OtherGroup,
-    /// The state does not match this state machine: its type has changed.
-    #[error(
-        "the state was saved with another type than this program has: {0}; add `#[serde(default)]` \
-         to a new field, or convert the former struct: `#[replica(version = 2, upcast = ..)]`"
-    )]
-    OtherState(#[from] Error),
-    /// The group of the snapshot uses later versions than this program supports.
-    #[error(transparent)]
-    OtherVersion(StopReason),
-}
 
 /// The reason why a replica cannot be saved.
 #[derive(Debug, thiserror::Error)]
@@ -417,67 +392,6 @@ impl<'a> TableReader<'a> {
         let read = (&mut self.input).take(bytes).read_to_end(&mut buffer)?;
         self.buffer = buffer.into();
         Ok(read)
-    }
-}
-
-impl Rejection {
-    /// Returns the first byte of a kept reply. That of a success is 0.
-    pub(super) fn tag(self) -> u8 {
-        match self {
-            Self::Panicked => 1,
-            Self::ReplyTooLarge => 2,
-            Self::Malformed => 3,
-            Self::UnknownSession => 4,
-            Self::AlreadyAnswered => 5,
-            Self::SessionWindow => 6,
-            Self::RequestReused => 7,
-            Self::KeyReused => 8,
-            Self::ReplyDropped => 9,
-            Self::Locked => 10,
-            Self::Fenced => 11,
-            Self::Moved => 12,
-        }
-    }
-
-    pub(super) fn of_tag(tag: u8) -> Option<Self> {
-        Some(match tag {
-            1 => Self::Panicked,
-            2 => Self::ReplyTooLarge,
-            3 => Self::Malformed,
-            4 => Self::UnknownSession,
-            5 => Self::AlreadyAnswered,
-            6 => Self::SessionWindow,
-            7 => Self::RequestReused,
-            8 => Self::KeyReused,
-            9 => Self::ReplyDropped,
-            10 => Self::Locked,
-            11 => Self::Fenced,
-            12 => Self::Moved,
-            _ => return None,
-        })
-    }
-}
-
-/// Appends a kept reply.
-#[inline]
-pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Result<impl AsRef<[u8]>, Rejection>) {
-    match reply {
-        Ok(bytes) => {
-            out.push(0);
-            put_bytes(out, bytes.as_ref());
-        }
-        Err(rejection) => out.push(rejection.tag()),
-    }
-}
-
-/// Reads what [`put_reply`] wrote.
-pub(crate) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
-    match take_u8(input)? {
-        // The reply is copied, so that it does not keep the tables in memory.
-        0 => Ok(Ok(Bytes::copy_from_slice(&take_bytes(input)?))),
-        tag => {
-            Rejection::of_tag(tag).map(Err).ok_or(DecodeError::UnknownTag { what: "reply", tag })
-        }
     }
 }
 

@@ -15,11 +15,7 @@ use bytes::Bytes;
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{
-    Rejection, Reply, RequestId, SessionId,
-    mutant::Mutant,
-    saved::{put_reply, take_reply},
-};
+use super::{Rejection, Reply, RequestId, SessionId};
 use crate::{
     base::{
         bug_switch::{Bugs, mutant},
@@ -27,6 +23,10 @@ use crate::{
         time::WallTime,
     },
     contract::log::Index,
+    state::{
+        mutant::Mutant,
+        reply::{put_reply, take_reply},
+    },
 };
 
 /// The time after its last request at which a session expires, by the time in the log.

@@ -6,8 +6,8 @@ use super::{AnyReplica, StoredStates, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
+        parts::Key,
         spans::{Layout, Mutant, Phase},
-        state_machine::Key,
         transaction::Parts,
     },
 };

@@ -19,7 +19,7 @@ use crate::{
     contract::log::Index,
     state::{
         effects::{EFFECTS_FROM, EffectCommand, EffectQuery, FORMER_BOUNDS_FROM, Staged},
-        keyed::split_key,
+        request::split_key,
         spans::{
             Action, Counters, Layout, Mutant, Ownership, Phase, Progress, Rules, Settlement, Span,
             Step,

@@ -7,15 +7,18 @@ use bytes::Bytes;
 
 use super::{
     AnyState, Rejection, Replica, Reply, TRANSACTIONS_FROM,
-    keys::{SCOPED_KEYS_FROM, concatenated, unquoted},
+    keys::{SCOPED_KEYS_FROM, concatenated},
 };
 use crate::{
     base::{codec::Decode, node_mutant::Mutant as NodeMutant},
-    state::transaction::{
-        Answer, Decision, KeyHome, KeyState, Mutant, TransactionCommand, TransactionId,
-        TransactionKey,
-        key::{CLAIM, JOINS_FROM, yields_to},
-        scope::{KeptReplies, KeyTask, SCOPES_FROM},
+    state::{
+        request::unquoted,
+        transaction::{
+            Answer, Decision, KeyHome, KeyState, Mutant, TransactionCommand, TransactionId,
+            TransactionKey,
+            key::{CLAIM, JOINS_FROM, yields_to},
+            scope::{KeptReplies, KeyTask, SCOPES_FROM},
+        },
     },
 };
 

@@ -2,11 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{
-    AnyState, Rejection, Replica, Reply,
-    group_command::{GroupCommand, MARK},
-    reply::collect_reply,
-};
+use super::{AnyState, Rejection, Replica, Reply, group_command::GroupCommand};
 use crate::{
     base::{
         bug_switch::Bugs,
@@ -17,8 +13,10 @@ use crate::{
     },
     state::{
         effects::EffectQuery,
-        keyed::split_key,
-        state_machine::{Key, operation_name},
+        parts::Key,
+        reply::collect_reply,
+        request::{MARK, split_key},
+        state_machine::operation_name,
         transaction::{
             Answer, Blocked, Call, DEMANDS_FROM, LockTable, Mutant, Parts, Position, Site,
             TransactionCommand, TransactionId, TransactionQuery, Unfinished, scope::KeyTask,

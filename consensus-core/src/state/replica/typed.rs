@@ -4,12 +4,12 @@ use std::io::Read;
 
 #[cfg(feature = "mutants")]
 use super::Mutant;
-use super::{Decoded, Program, Replica, Reply, RestoreError, StateType, Typed};
+use super::{Decoded, Program, Replica, Reply, RestoreError, StateType};
 #[cfg(feature = "mutants")]
 use crate::base::bug_switch::Bugs;
 use crate::{
     contract::{log::Decided, process::GroupId},
-    state::state_machine::StateMachine,
+    state::{any_state::Typed, state_machine::StateMachine},
 };
 
 impl<S: StateMachine> Replica<S> {

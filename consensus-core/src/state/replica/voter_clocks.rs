@@ -21,7 +21,6 @@
 
 use std::time::Duration;
 
-use super::mutant::Mutant;
 #[cfg(feature = "mutants")]
 use super::wrong;
 use crate::{
@@ -31,6 +30,7 @@ use crate::{
         time::{Time, WallTime},
     },
     contract::membership::{Membership, voters::NodeId},
+    state::mutant::Mutant,
 };
 
 /// How long clocks that were set forward must stay so before a group of one or two voters uses

@@ -4,17 +4,15 @@ use std::borrow::Cow;
 
 use super::{
     Mutant, Read, Rejection, Replica, RequestId,
-    any_state::AnyState,
     envelope::BodyRef,
     keys::Keys,
-    reply::Reply,
     sessions::{RequestCheck, SESSION_LIFETIME, Session, Sessions},
     voter_clocks::ClockReading,
 };
 use crate::{
     base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::WallTime},
     contract::log::Decided,
-    state::spans::Mutant as HandOverMutant,
+    state::{any_state::AnyState, reply::Reply, spans::Mutant as HandOverMutant},
 };
 
 pub(super) fn batch_passes_lock(bugs: Bugs<Mutant>) -> bool {

@@ -14,7 +14,7 @@ use super::{Action, Given, Layout, Phase, Progress, Span, Step};
 use crate::{
     base::{bug_switch::mutant, time::Time},
     contract::process::GroupId,
-    state::replica::{AnyReplica, CopyCursor},
+    state::{any_state::AnyReplica, replica::CopyCursor},
 };
 
 /// How long a step may take. A new target must first elect a leader.

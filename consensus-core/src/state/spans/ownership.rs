@@ -14,7 +14,7 @@ use crate::{
         codec::to_compact,
         time::WallTime,
     },
-    state::replica::{MARK, Rejection, Versions},
+    state::{reply::Rejection, request::MARK, versions::Versions},
 };
 
 /// The span of a group, and its hand-over. A root that never had one has no such record.

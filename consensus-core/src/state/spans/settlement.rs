@@ -3,14 +3,10 @@
 //! The copies of a backup are from one moment, which may lie within a hand-over. Those of `recover`
 //! are from different moments. The claim with the highest epoch wins.
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Counters, Layout, Mutant, Ownership, Phase, Span, SpanMap};
-use crate::{
-    base::{bug_switch::Bugs, sorted},
-    state::replica::GroupCommand,
-};
+use super::{Counters, Layout, Mutant, Ownership, Phase, Span, SpanMap, Step};
+use crate::base::{bug_switch::Bugs, sorted};
 
 /// What a copy owns in the new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,16 +115,8 @@ impl Mutant {
 }
 
 impl Ownership {
-    /// Returns a group's ownership after an entry of its log, given the ownership before it. `None`
-    /// stands for a group that has had no step of a hand-over. Recovery uses this to learn a copy's
-    /// span from its log, since it lacks the type of the state and cannot run a replica.
-    ///
-    /// It also accepts steps that a replica refuses because of its data. The span is still right,
-    /// since no `Release` follows such a step.
-    pub fn after_entry(known: Option<Self>, entry: &Bytes) -> Option<Self> {
-        let Some(GroupCommand::HandOver(step)) = GroupCommand::in_entry(entry) else {
-            return known;
-        };
+    /// Does what [`Self::after_entry`] does, for an entry with this step.
+    pub(crate) fn after_logged_step(known: Option<Self>, step: Step) -> Option<Self> {
         let mut known = known.unwrap_or_else(|| Self::before(&step));
         // Only the data shows when a sweep ends, so here it counts as ended.
         if matches!(known.phase, Phase::Sweeping(_)) {

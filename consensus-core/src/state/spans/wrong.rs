@@ -5,7 +5,7 @@ use super::{
     hand_over::{HandOver, Next, Sent},
     ownership::{Ownership, Phase},
 };
-use crate::{base::bug_switch::Bugs, state::replica::AnyReplica};
+use crate::{base::bug_switch::Bugs, state::any_state::AnyReplica};
 
 /// Sends the target a step that contradicts what the source has decided.
 pub(super) fn step(

@@ -4,14 +4,16 @@ use bytes::Bytes;
 
 use super::{
     command::{Decision, put_blobs, take_blobs},
-    id::TransactionId,
     scope::{KeptReplies, KeyTask},
 };
 use crate::{
     base::codec::{
         Decode, DecodeError, Encode, put_bytes, put_u32, take_bool, take_bytes, take_u8, take_u32,
     },
-    state::replica::{Rejection, put_reply, take_reply},
+    state::{
+        reply::{Rejection, put_reply, take_reply},
+        transaction_id::TransactionId,
+    },
 };
 
 /// The answer of a group to an entry or a query of a transaction.

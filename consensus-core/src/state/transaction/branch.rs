@@ -3,10 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{
-    command::{CALLS_MAX, Call, TransactionKey, put_blobs, take_blobs},
-    locks::Parts,
-};
+use super::command::{CALLS_MAX, TransactionKey, put_blobs, take_blobs};
 use crate::{
     base::{
         codec::{
@@ -15,6 +12,7 @@ use crate::{
         time::WallTime,
     },
     contract::{log::Index, process::GroupId},
+    state::{parts::Parts, request::Call},
 };
 
 /// The position in the log at which calls are carried out. They get the same context when they are
@@ -36,7 +34,7 @@ pub(crate) struct Site<'a> {
     pub(crate) position: Position,
     /// The fields of the state that keep their values; `None` if all do.
     pub(crate) kept_fields: Option<&'a [String]>,
-    pub(crate) observer: Option<crate::state::replica::Observer>,
+    pub(crate) observer: Option<crate::state::any_state::Observer>,
 }
 
 impl Site<'_> {

@@ -8,8 +8,10 @@
 
 use twox_hash::XxHash3_64;
 
-use super::command::Call;
-use crate::{contract::process::GroupId, state::keyed::split_key};
+use crate::{
+    contract::process::GroupId,
+    state::request::{Call, split_key},
+};
 
 /// The first version of the framework in which a home may be out of the order of locks. Before it,
 /// a commit could wait for a hand-over that was waiting for the commit.
@@ -76,7 +78,7 @@ impl BusyKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::keyed::with_key;
+    use crate::state::request::with_key;
 
     /// Counts 10,000 transfers between two groups. Returns how often each of them was the busy one.
     fn transfer(busy_keys: &mut BusyKeys, keys_of: impl Fn(usize) -> [usize; 2]) -> [usize; 2] {

@@ -6,11 +6,12 @@ use super::{
     Parts,
     answer::Answer,
     branch::{Position, Site},
-    command::Call,
 };
 use crate::state::{
-    effects::Collected,
-    replica::{AnyState, Cause, Observed, REPLY_BYTES_MAX, Rejection, copy_for},
+    any_state::{AnyState, Cause, Observed, copy_for},
+    items::Collected,
+    reply::{REPLY_BYTES_MAX, Rejection},
+    request::Call,
     state_machine::Cx,
 };
 

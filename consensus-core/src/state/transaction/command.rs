@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::id::TransactionId;
 use crate::{
     base::{
         codec::{
@@ -12,6 +11,7 @@ use crate::{
         time::WallTime,
     },
     contract::{log::Index, process::GroupId},
+    state::{request::Call, transaction_id::TransactionId},
 };
 
 /// The maximum number of calls that a transaction makes to one group.
@@ -30,15 +30,6 @@ pub enum Decision {
     Commit,
     /// Nothing of it takes effect.
     Abort,
-}
-
-/// An operation of a transaction on a group's state, in named MessagePack.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
-    /// A command. If its reply is a refusal, the transaction is aborted.
-    Command(Bytes),
-    /// A query.
-    Query(Bytes),
 }
 
 /// A participant that has voted yes and must be told the decision.
@@ -189,27 +180,6 @@ impl Encode for Decision {
 impl Decode for Decision {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         Ok(if take_bool(input)? { Self::Commit } else { Self::Abort })
-    }
-}
-
-impl Encode for Call {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, bytes) = match self {
-            Self::Command(bytes) => (1, bytes),
-            Self::Query(bytes) => (2, bytes),
-        };
-        out.push(tag);
-        put_bytes(out, bytes);
-    }
-}
-
-impl Decode for Call {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        match take_u8(input)? {
-            1 => take_bytes(input).map(Self::Command),
-            2 => take_bytes(input).map(Self::Query),
-            tag => Err(DecodeError::UnknownTag { what: "call of a transaction", tag }),
-        }
     }
 }
 

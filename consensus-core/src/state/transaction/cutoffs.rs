@@ -9,10 +9,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
-use super::{id::TransactionId, table::UNFINISHED_MAX};
-use crate::base::{
-    codec::{Decode, DecodeError, Encode, put_all, put_u64, take_all, take_u64},
-    time::WallTime,
+use super::table::UNFINISHED_MAX;
+use crate::{
+    base::{
+        codec::{Decode, DecodeError, Encode, put_all, put_u64, take_all, take_u64},
+        time::WallTime,
+    },
+    state::transaction_id::TransactionId,
 };
 
 /// The first version of the framework in which a group can demand a decision.

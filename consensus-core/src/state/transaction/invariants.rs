@@ -7,7 +7,7 @@ use super::{
 use crate::{
     base::invariant::{Checked, require},
     contract::log::Index,
-    state::state_machine::Key,
+    state::parts::Key,
 };
 
 impl TransactionTable {

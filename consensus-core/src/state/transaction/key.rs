@@ -12,10 +12,10 @@
 
 use bytes::Bytes;
 
-use super::{answer::Answer, command::TransactionKey, id::TransactionId, scope::KeptReplies};
+use super::{answer::Answer, command::TransactionKey, scope::KeptReplies};
 use crate::{
     base::codec::{Decode, DecodeError, Encode, take_u8},
-    state::replica::unquoted,
+    state::{request::unquoted, transaction_id::TransactionId},
 };
 
 /// The first byte of a key in a claim.

@@ -12,8 +12,7 @@ use std::{
 use super::{
     answer::Answer,
     command::TransactionCommand,
-    id::TransactionId,
-    locks::{LockTable, Parts},
+    locks::LockTable,
     reservations::{RESERVATIONS_MAX, Reservation},
 };
 use crate::{
@@ -24,8 +23,11 @@ use crate::{
     },
     contract::process::{Submission, Ticket},
     state::{
-        replica::{AnyState, EnvelopeRef, GroupCommand, Replica, StateType},
-        state_machine::{Key, StateMachine},
+        any_state::{AnyState, StateType},
+        parts::{Key, Parts},
+        replica::{EnvelopeRef, GroupCommand, Replica},
+        state_machine::StateMachine,
+        transaction_id::TransactionId,
     },
 };
 

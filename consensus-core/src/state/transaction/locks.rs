@@ -5,45 +5,17 @@ use std::{
     panic::catch_unwind,
 };
 
-use super::{command::Call, id::TransactionId};
 use crate::{
     contract::log::Index,
-    state::{replica::StateType, state_machine::Key},
+    state::{
+        any_state::StateType,
+        parts::{Key, Parts},
+        request::Call,
+        transaction_id::TransactionId,
+    },
 };
 
-/// The parts of a state that a command or a transaction uses.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Parts {
-    /// All of it.
-    All,
-    /// The parts with these keys.
-    Keys(BTreeSet<Key>),
-}
-
 impl Parts {
-    /// Returns the part with this key, or the whole state.
-    pub fn of_key(key: Option<Key>) -> Self {
-        let Some(key) = key else { return Self::All };
-        let mut keys = BTreeSet::new();
-        keys.insert(key);
-        Self::Keys(keys)
-    }
-
-    /// Returns whether several transactions can each lock some of these parts.
-    pub(crate) fn are_several(&self) -> bool {
-        match self {
-            Self::All => true,
-            Self::Keys(keys) => keys.len() > 1,
-        }
-    }
-
-    pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Keys(own), Self::Keys(others)) => !own.is_disjoint(others),
-            (Self::All, _) | (_, Self::All) => true,
-        }
-    }
-
     /// Returns the parts that these calls use. A call that cannot be read, or that panics while it
     /// is read, uses the whole state.
     pub(crate) fn of_calls(state: &StateType, calls: &[Call]) -> Self {

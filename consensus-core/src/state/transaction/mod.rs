@@ -42,7 +42,6 @@ mod calls;
 mod command;
 mod coordinator;
 mod cutoffs;
-mod id;
 pub(crate) mod invariants;
 pub(crate) mod key;
 mod lock_queue;
@@ -60,16 +59,15 @@ pub(crate) use branch::{Position, Site};
 pub use busy_keys::{BUSY_HOMES_FROM, BusyKeys};
 pub(crate) use calls::carry_out;
 pub use command::{
-    CALLS_MAX, Call, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,
+    CALLS_MAX, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,
     TransactionCommand, TransactionKey, TransactionQuery,
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
 pub use cutoffs::{DEMAND_GRACE, DEMANDS_FROM};
-pub use id::{InvalidTransactionId, TransactionId};
 pub use key::KeyHome;
 pub(crate) use key::KeyState;
 pub use lock_queue::{Admission, LockQueue};
-pub use locks::{LockTable, Parts};
+pub use locks::LockTable;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 #[cfg(feature = "mutants")]
@@ -80,3 +78,8 @@ pub use table::{UNFINISHED_MAX, Unfinished, WaitsFor};
 
 #[deprecated(note = "renamed to `TIME_LIMIT`")]
 pub use self::TIME_LIMIT as PATIENCE;
+pub use super::{
+    parts::Parts,
+    request::Call,
+    transaction_id::{InvalidTransactionId, TransactionId},
+};

@@ -10,12 +10,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     command::{Decision, Participant},
-    id::TransactionId,
     table::{Unfinished, WaitsFor},
 };
 use crate::{
     base::time::{Time, WallTime},
     contract::process::GroupId,
+    state::transaction_id::TransactionId,
 };
 
 /// How long a leader leaves a transaction to its coordinator, before it acts itself.

@@ -4,10 +4,10 @@
 //! transaction lock them until that request has had its turn. This adds no cycle of waits: a
 //! request that waits for a reservation waits only for holders of locks in the same group.
 
-use super::{id::TransactionId, locks::Parts};
 use crate::{
     base::time::{Time, WallTime},
     contract::process::Ticket,
+    state::{parts::Parts, transaction_id::TransactionId},
 };
 
 /// Only the oldest so many entries, and as many queries, have reservations. That keeps the checks

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     base::codec::{Decode, DecodeError, Encode, put_bytes, take_bytes, take_u8},
-    state::replica::unquoted,
+    state::request::unquoted,
 };
 
 /// The first version of the framework in which the key of a transaction can have a scope.

@@ -12,12 +12,10 @@ use super::{
     branch::{Branch, Override, Site, copied},
     calls::{Replies, carry_out, copy_for_trial},
     command::{
-        Call, Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionKey,
-        TransactionQuery,
+        Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionKey, TransactionQuery,
     },
     cutoffs::{Cutoffs, DEMANDS_FROM},
-    id::TransactionId,
-    locks::{ChangeTable, LockTable, Parts},
+    locks::{ChangeTable, LockTable},
     mutant::Mutant,
     scope::{KeptReplies, SCOPES_FROM},
 };
@@ -32,8 +30,11 @@ use crate::{
     },
     contract::{log::Index, process::GroupId},
     state::{
-        effects::Collected,
-        replica::{AnyState, StateType},
+        any_state::{AnyState, StateType},
+        items::Collected,
+        parts::Parts,
+        request::Call,
+        transaction_id::TransactionId,
     },
 };
 

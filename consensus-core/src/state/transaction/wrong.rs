@@ -6,7 +6,7 @@ use super::{
     answer::Answer,
     branch::Site,
     calls::carry_out,
-    command::{Call, Decision},
+    command::Decision,
     coordinator::{Coordinator, Effect, Standing, Verdict, Vote},
     cutoffs::Cutoffs,
     locks::ChangeTable,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::WallTime},
-    state::{effects::Collected, replica::AnyState},
+    state::{any_state::AnyState, items::Collected, request::Call},
 };
 
 pub(super) fn vote_counted_twice(

@@ -7,7 +7,7 @@ use crate::{
     contract::read::ReadLevel,
     protocols::sim_hooks::{fault::Faults, random::Random},
     sim::{common::plan::Plan, workloads::workload::Body},
-    state::{effects::EffectCommand, keyed::split_key},
+    state::{effects::EffectCommand, request::split_key},
 };
 
 pub(super) fn calls(

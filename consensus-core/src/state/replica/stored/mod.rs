@@ -35,9 +35,10 @@ use crate::{
     },
     state::{
         index::{IndexHead, IndexedStates, Indexes, StoredIndexes, Values},
-        keyed::split_key,
+        parts::Key,
+        request::split_key,
         rows::{Order, RowTable, Rows, TableId, key_text},
-        state_machine::{Cx, Key, StateError},
+        state_machine::{Cx, StateError},
         transaction::{Call, Parts},
     },
 };

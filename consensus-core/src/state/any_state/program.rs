@@ -7,50 +7,10 @@ use crate::{
         read_flat_with_key, read_value,
     },
     state::{
-        keyed::{split_key, without_key},
+        request::{split_key, without_key},
         state_machine::{StateMachine, operation_name},
     },
 };
-
-/// The versions that all replicas of a group use. They change at an entry of the log.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
-)]
-#[non_exhaustive]
-pub struct Versions {
-    /// The version of this framework. It determines which encodings of entries and snapshots, and
-    /// which rules, the group may use.
-    pub framework: u32,
-    /// The version of the program: [`StateMachine::VERSION`].
-    pub program: u32,
-}
-
-impl Versions {
-    /// The versions of a new group, and of a node that reports none.
-    pub const FIRST: Self = Self { framework: 0, program: 1 };
-
-    /// Returns the versions that this build of the framework supports, with a program of version
-    /// `program`.
-    pub const fn known(program: u32) -> Self {
-        Self { framework: FRAMEWORK_VERSION, program }
-    }
-
-    /// Returns the lower framework version and the lower program version: those that both nodes
-    /// support.
-    #[must_use]
-    pub fn and(self, other: Self) -> Self {
-        Self {
-            framework: self.framework.min(other.framework),
-            program: self.program.min(other.program),
-        }
-    }
-}
-
-/// The version of this framework's entries, snapshots and rules.
-///
-/// A group uses a new version only when all its members support it: see
-/// [`GroupCommand::Raise`](super::GroupCommand).
-pub const FRAMEWORK_VERSION: u32 = 8;
 
 /// A release of a program, as far as its state machine matters: its version, and the commands that
 /// it lacks.
@@ -193,7 +153,7 @@ impl Program {
 
 /// Reads a command whose arguments are single values; `None` if it needs the general reader.
 #[inline]
-pub(super) fn read_quickly<S: StateMachine>(command: &[u8]) -> Option<S::Command> {
+pub(crate) fn read_quickly<S: StateMachine>(command: &[u8]) -> Option<S::Command> {
     if const { S::IS_FAMILY } {
         let (key, operation) = split_key(command)?;
         read_flat_with_key(key, operation, S::INTERFACE.commands)

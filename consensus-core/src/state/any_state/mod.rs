@@ -4,6 +4,10 @@
 //! copies and encodes. The server, its hosts and the simulator use [`AnyReplica`], so they are
 //! compiled once.
 
+mod commands;
+mod observer;
+mod program;
+
 use std::{
     any::Any,
     io::{BufRead, Read, Write},
@@ -11,13 +15,13 @@ use std::{
 };
 
 use bytes::Bytes;
+pub(crate) use commands::Typed;
+pub use commands::{Commands, Decoded};
+pub(crate) use observer::copy_for;
+pub use observer::{Cause, Observed, Observer};
+pub use program::Program;
+use program::read_quickly;
 
-use super::{
-    Program, Rejection, Replica, Reply, SHORT_REPLY_BYTES, StoredStates, Versions,
-    commands::{Commands, Typed},
-    program::read_quickly,
-    reply::{append_reply, encode_reply},
-};
 use crate::{
     base::{
         interface::Interface,
@@ -26,10 +30,14 @@ use crate::{
     },
     contract::{process::GroupId, read::ReadLevel},
     state::{
-        effects::Options,
         index::IndexedStates,
-        state_machine::{Cx, Key, StateError, StateMachine, operation_name},
-        transaction::{Call, Parts},
+        items::Options,
+        parts::{Key, Parts},
+        replica::{Replica, SHORT_REPLY_BYTES, StoredStates},
+        reply::{Rejection, Reply, append_reply, encode_reply},
+        request::Call,
+        state_machine::{Cx, StateError, StateMachine, operation_name},
+        versions::Versions,
     },
 };
 

@@ -76,7 +76,7 @@ impl Item {
     }
 
     /// Decodes an item, and checks its kind and its lengths.
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let item = Self(bytes.into());
         let is_known = bytes.first().is_some_and(|kind| usize::from(*kind) < KINDS.len());
         if is_known && item.name_end() <= bytes.len() {
@@ -96,7 +96,7 @@ impl Item {
         self.with_field(TIME, time.0)
     }
 
-    pub(super) fn with_period(self, milliseconds: u64) -> Self {
+    pub(crate) fn with_period(self, milliseconds: u64) -> Self {
         self.with_field(PERIOD, milliseconds)
     }
 
@@ -171,7 +171,7 @@ impl Item {
     }
 
     /// Hashes the numbers and the key. Two releases may encode one value in different ways.
-    pub(super) fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         let seed = self.revision() ^ self.time().0.rotate_left(32) ^ self.period().unwrap_or(0);
         twox_hash::XxHash3_64::oneshot_with_seed(seed, self.key())
     }

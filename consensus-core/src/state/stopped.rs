@@ -6,7 +6,7 @@ use crate::{base::codec::DecodeError, contract::log::Index};
 /// the same as the other replicas.
 ///
 /// It continues from that entry when a program that can read it is started, or when the group
-/// [skips](super::GroupCommand::PassOver) the entry.
+/// [skips](super::replica::GroupCommand::PassOver) the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {index}: {reason}")]
 pub struct Stopped {

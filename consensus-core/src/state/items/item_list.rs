@@ -26,19 +26,19 @@ pub(crate) struct Totals {
     /// The sum of the [sizes](Item::size).
     pub(crate) bytes: usize,
     /// The length in a snapshot, where each item follows its length of 4 bytes.
-    pub(super) encoded_bytes: usize,
+    pub(crate) encoded_bytes: usize,
     pub(crate) digest: u64,
 }
 
 impl Totals {
-    pub(super) fn add(&mut self, item: &Item) {
+    pub(crate) fn add(&mut self, item: &Item) {
         self.count += 1;
         self.bytes += item.size();
         self.encoded_bytes += 4 + item.encoded().len();
         self.digest ^= item.digest();
     }
 
-    pub(super) fn subtract(&mut self, item: &Item) {
+    pub(crate) fn subtract(&mut self, item: &Item) {
         self.count -= 1;
         self.bytes -= item.size();
         self.encoded_bytes -= 4 + item.encoded().len();
@@ -85,7 +85,7 @@ impl ItemList {
 
     /// Returns the items from the first one on for which `is_before` is false. This is a binary
     /// search, so `is_before` must agree with the order of the list.
-    pub(super) fn seek<'a>(
+    pub(crate) fn seek<'a>(
         &'a self,
         is_before: IsBefore<'_>,
     ) -> impl Iterator<Item = &'a Item> + use<'a> {
@@ -105,7 +105,7 @@ impl ItemList {
         (chunk, at)
     }
 
-    pub(super) fn push(&mut self, item: Item) {
+    pub(crate) fn push(&mut self, item: Item) {
         self.totals.add(&item);
         match self.chunks.back_mut().filter(|items| items.len() < CHUNK_ITEMS) {
             Some(items) => Arc::make_mut(items).push_back(item),
@@ -116,7 +116,7 @@ impl ItemList {
     /// Inserts an item after those for which `is_before` is true. A chunk that overflows is halved.
     /// Chunks must stay small, because one that is shared with a snapshot is copied when it
     /// changes.
-    pub(super) fn insert(&mut self, item: &Item, is_before: IsBefore<'_>) {
+    pub(crate) fn insert(&mut self, item: &Item, is_before: IsBefore<'_>) {
         let (chunk, at) = self.place(is_before);
         let Some(items) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
             self.push(item.clone());
@@ -133,7 +133,7 @@ impl ItemList {
 
     /// Removes and returns the first item for which `is_before` is false, if `is_wanted` accepts
     /// it. The second test is needed because the search for an absent item ends at its successor.
-    pub(super) fn remove(
+    pub(crate) fn remove(
         &mut self,
         is_before: IsBefore<'_>,
         is_wanted: &dyn Fn(&Item) -> bool,
@@ -148,7 +148,7 @@ impl ItemList {
         self.remove(&|item| item.revision() < revision, &|item| item.revision() == revision)
     }
 
-    pub(super) fn pop_first(&mut self) -> Option<Item> {
+    pub(crate) fn pop_first(&mut self) -> Option<Item> {
         self.remove_at(0, 0)
     }
 
@@ -171,8 +171,9 @@ impl ItemList {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{super::Kind, *};
+    use super::*;
     use crate::base::time::WallTime;
+    use crate::state::items::Kind;
 
     // Goal: under random changes the list equals a set, and an earlier copy stays as it was.
     #[test]

@@ -3,7 +3,13 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::{base::msgpack::write_reply, contract::error::Outcome};
+use crate::{
+    base::{
+        codec::{DecodeError, put_bytes, take_bytes, take_u8},
+        msgpack::write_reply,
+    },
+    contract::error::Outcome,
+};
 
 /// The maximum length of an encoded reply. It must fit into a frame, and is kept until its client
 /// has received it.
@@ -46,7 +52,7 @@ pub enum Rejection {
     #[error("the idempotency key was already used for another command")]
     KeyReused,
     /// The command was applied under its idempotency key before, but its reply is no longer kept:
-    /// see [`LONG_REPLIES_BYTES_MAX`](super::LONG_REPLIES_BYTES_MAX).
+    /// see [`LONG_REPLIES_BYTES_MAX`](super::replica::LONG_REPLIES_BYTES_MAX).
     #[error("the command was already applied, and its reply is no longer stored")]
     ReplyDropped,
     /// A transaction has locked what the command or query uses. It must be sent again later.
@@ -144,3 +150,64 @@ static BYTES: [u8; 256] = {
     }
     bytes
 };
+
+impl Rejection {
+    /// Returns the first byte of a kept reply. That of a success is 0.
+    pub(super) fn tag(self) -> u8 {
+        match self {
+            Self::Panicked => 1,
+            Self::ReplyTooLarge => 2,
+            Self::Malformed => 3,
+            Self::UnknownSession => 4,
+            Self::AlreadyAnswered => 5,
+            Self::SessionWindow => 6,
+            Self::RequestReused => 7,
+            Self::KeyReused => 8,
+            Self::ReplyDropped => 9,
+            Self::Locked => 10,
+            Self::Fenced => 11,
+            Self::Moved => 12,
+        }
+    }
+
+    pub(super) fn of_tag(tag: u8) -> Option<Self> {
+        Some(match tag {
+            1 => Self::Panicked,
+            2 => Self::ReplyTooLarge,
+            3 => Self::Malformed,
+            4 => Self::UnknownSession,
+            5 => Self::AlreadyAnswered,
+            6 => Self::SessionWindow,
+            7 => Self::RequestReused,
+            8 => Self::KeyReused,
+            9 => Self::ReplyDropped,
+            10 => Self::Locked,
+            11 => Self::Fenced,
+            12 => Self::Moved,
+            _ => return None,
+        })
+    }
+}
+
+/// Appends a kept reply.
+#[inline]
+pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Result<impl AsRef<[u8]>, Rejection>) {
+    match reply {
+        Ok(bytes) => {
+            out.push(0);
+            put_bytes(out, bytes.as_ref());
+        }
+        Err(rejection) => out.push(rejection.tag()),
+    }
+}
+
+/// Reads what [`put_reply`] wrote.
+pub(crate) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
+    match take_u8(input)? {
+        // The reply is copied, so that it does not keep the tables in memory.
+        0 => Ok(Ok(Bytes::copy_from_slice(&take_bytes(input)?))),
+        tag => {
+            Rejection::of_tag(tag).map(Err).ok_or(DecodeError::UnknownTag { what: "reply", tag })
+        }
+    }
+}

@@ -4,7 +4,7 @@
 use std::{any::Any, collections::VecDeque, panic::catch_unwind};
 
 use super::Program;
-use crate::state::{state_machine::StateMachine, transaction::Parts};
+use crate::state::{parts::Parts, state_machine::StateMachine};
 
 /// The user's commands in an entry, as the leader has decoded them for its checks.
 #[derive(Debug)]
@@ -62,28 +62,28 @@ pub(crate) enum Typed<S: StateMachine> {
 }
 
 impl<S: StateMachine> Typed<S> {
-    pub(super) fn new(batch: Option<usize>) -> Self {
+    pub(crate) fn new(batch: Option<usize>) -> Self {
         match batch {
             None => Self::Single(None),
             Some(count) => Self::Batch(VecDeque::with_capacity(count)),
         }
     }
 
-    pub(super) fn first(&self) -> Option<&S::Command> {
+    pub(crate) fn first(&self) -> Option<&S::Command> {
         match self {
             Self::Single(command) => command.as_ref(),
             Self::Batch(commands) => commands.front()?.as_ref(),
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<S::Command> {
+    pub(crate) fn pop(&mut self) -> Option<S::Command> {
         match self {
             Self::Single(command) => command.take(),
             Self::Batch(commands) => commands.pop_front()?,
         }
     }
 
-    pub(super) fn erase(decoded: Decoded<S::Command>) -> Option<Box<dyn Commands>> {
+    pub(crate) fn erase(decoded: Decoded<S::Command>) -> Option<Box<dyn Commands>> {
         Some(Box::new(match decoded {
             Decoded::Nothing => return None,
             Decoded::Command(command) => Self::Single(Some(command)),

@@ -1,0 +1,24 @@
+//! Timers, events and messages as values, with their limits.
+//!
+//! A command collects these items, and `effects/` stores and delivers them.
+
+mod collected;
+mod item;
+mod item_list;
+mod options;
+
+pub use collected::Arrival;
+pub(crate) use collected::Collected;
+pub use item::{Item, Kind};
+pub use item_list::ItemList;
+pub(crate) use item_list::Totals;
+pub use options::{Emits, Limit, Options};
+
+/// The maximum length of the name of a timer, a recipient or a singleton.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// How many items one query returns.
+pub const PAGE_LIMIT: Limit = Limit { items: 1_000, bytes: 1 << 20 };
+
+/// How many items one entry or query looks at, if it skips most of them.
+pub(crate) const EXAMINED_MAX: usize = 16_384;
