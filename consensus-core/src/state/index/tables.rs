@@ -40,8 +40,9 @@ pub(super) struct Table {
     /// A key for which the method has given different results for the same state. Its former
     /// entries can no longer be found, so the index stays unusable until it is built again.
     pub(super) unstable_key: Option<String>,
-    /// The values of the state that is being changed. They are kept to reuse their memory.
+    /// The values that the state that is being changed had before the change.
     before: Values,
+    /// Its values after the change. They are a field only to reuse their memory.
     after: Values,
 }
 
@@ -58,8 +59,12 @@ impl Clone for LazyIndexes {
     }
 }
 
-/// Gets the key and the values of one state.
+/// Is called for one state, with its key and the source of its values.
 type Visitor<'a> = &'a mut dyn FnMut(&str, Source<'_>);
+
+/// Calls a visitor for each state of a group. It is not an iterator, because a state on disk is
+/// decoded only for the time of its visit.
+type ForEachState<'a> = &'a dyn Fn(Visitor<'_>);
 
 impl Indexes {
     /// Creates the indexes of a group without states.
@@ -67,21 +72,10 @@ impl Indexes {
         Self { tables: definitions.iter().copied().map(Table::new).collect() }
     }
 
-    /// Builds the indexes of existing states. `for_each_state` calls its argument for each of them.
-    pub(crate) fn build(definitions: &[Definition], for_each_state: &dyn Fn(Visitor<'_>)) -> Self {
-        let mut indexes = Self::new(definitions);
-        for table in &mut indexes.tables {
-            let mut entries = Vec::new();
-            for_each_state(&mut |key, source| {
-                read_values(table.definition.name, source, &mut table.after);
-                entries.extend(table.after.sorted().into_iter().map(|value| entry(value, key)));
-                table.record_failure(key);
-            });
-            // Sorting all entries at once is faster than inserting each. It also leaves the nodes
-            // of the tree full, which saves memory.
-            table.entries = Entries::Memory(BTreeSet::from_iter(entries));
-        }
-        indexes
+    /// Builds the indexes of existing states in memory, with one pass over the states for each.
+    pub(crate) fn build(definitions: &[Definition], for_each_state: ForEachState<'_>) -> Self {
+        let tables = definitions.iter().map(|definition| Table::build(*definition, for_each_state));
+        Self { tables: tables.collect() }
     }
 
     pub(crate) fn definitions(&self) -> Vec<Definition> {
@@ -96,11 +90,7 @@ impl Indexes {
     /// [`Self::end_change`] must follow for the same key.
     pub(crate) fn begin_change(&mut self, key: &str, source: Source<'_>) {
         for table in self.tables.iter_mut().filter(|table| table.is_built_for(key)) {
-            if table.failures.contains_key(key) {
-                table.before.clear();
-            } else {
-                read_values(table.definition.name, source, &mut table.before);
-            }
+            table.begin_change(key, source);
         }
     }
 
@@ -113,13 +103,12 @@ impl Indexes {
 
     /// Checks that all indexes are usable, and have the entries of newly `built` ones.
     pub(super) fn compare_with(&self, built: &Self) -> Result<(), String> {
-        for (table, built) in self.tables.iter().zip(&built.tables) {
-            let entries = table.entries.to_set();
-            let built_entries = built.entries.to_set();
-            let difference = entries.symmetric_difference(&built_entries).next();
-            let unstable = difference.map(|entry| Refusal::Unstable(key_of_entry(entry).into()));
-            if let Some(refusal) = table.refusal(&|_| true).or(unstable) {
-                return Err(format!("the index `{}` {refusal}", table.definition.name));
+        let covers_all_keys = |_: &str| true;
+        for (table, built_table) in self.tables.iter().zip(&built.tables) {
+            let unstable_key = table.first_differing_key(built_table);
+            let known_problem = table.refusal(&covers_all_keys);
+            if let Some(problem) = known_problem.or_else(|| unstable_key.map(Refusal::Unstable)) {
+                return Err(format!("the index `{}` {problem}", table.definition.name));
             }
         }
         Ok(())
@@ -140,6 +129,38 @@ impl Table {
         }
     }
 
+    /// Builds one index from the values of all states.
+    fn build(definition: Definition, for_each_state: ForEachState<'_>) -> Self {
+        let mut table = Self::new(definition);
+        let mut entries = Vec::new();
+        let mut values = Values::default();
+        let mut add_state = |key: &str, source: Source<'_>| {
+            read_values(definition.name, source, &mut values);
+            for value in values.sorted() {
+                entries.push(entry(value, key));
+            }
+            if let Some(reason) = values.failure.take() {
+                table.record_failure(key, reason);
+            }
+        };
+        for_each_state(&mut add_state);
+
+        // Sorting all entries at once is faster than inserting each. It also leaves the nodes of
+        // the tree full, which saves memory.
+        table.entries = Entries::Memory(BTreeSet::from_iter(entries));
+        table
+    }
+
+    /// Returns the key of the first entry that only one of the two indexes has.
+    fn first_differing_key(&self, other: &Self) -> Option<String> {
+        let own_entries = self.entries.to_set();
+        let other_entries = other.entries.to_set();
+        let differing_entry = own_entries.symmetric_difference(&other_entries).next()?;
+        Some(key_of_entry(differing_entry).to_owned())
+    }
+
+    /// Returns whether the build has reached this key. A change of a later key needs no update,
+    /// since the build will read the changed state.
     pub(super) fn is_built_for(&self, key: &str) -> bool {
         self.unbuilt_from.as_deref().is_none_or(|unbuilt_from| key < unbuilt_from)
     }
@@ -155,10 +176,23 @@ impl Table {
         self.end_change(key, source);
     }
 
+    fn begin_change(&mut self, key: &str, source: Source<'_>) {
+        if self.failures.contains_key(key) {
+            // The method has failed for this state, so there are no entries to remove.
+            self.before.clear();
+        } else {
+            read_values(self.definition.name, source, &mut self.before);
+        }
+    }
+
     fn end_change(&mut self, key: &str, source: Source<'_>) {
         read_values(self.definition.name, source, &mut self.after);
         self.replace_entries(key);
-        self.record_failure(key);
+        if let Some(reason) = self.after.failure.take() {
+            self.record_failure(key, reason);
+        } else {
+            self.failures.remove(key);
+        }
     }
 
     /// Returns why the entries may be wrong or incomplete for the keys that a lookup covers.
@@ -180,28 +214,31 @@ impl Table {
     fn replace_entries(&mut self, key: &str) {
         // `begin_change` skips the keys that are known to fail. So a failure in `before` means that
         // the method has first succeeded and then failed for the same state.
-        let mut is_as_expected = self.before.failure.is_none();
+        let mut is_unstable = self.before.failure.is_some();
         if self.before != self.after {
             let before = self.before.sorted();
             let after = self.after.sorted();
-            for gone in before.iter().filter(|value| after.binary_search(value).is_err()) {
-                is_as_expected &= self.entries.remove(&entry(gone, key));
+            let removed_values = before.iter().filter(|value| after.binary_search(value).is_err());
+            let added_values = after.iter().filter(|value| before.binary_search(value).is_err());
+            // The entries were made from the same state as `before`. If they differ from it, the
+            // method has given two results for that state.
+            for value in removed_values {
+                let was_stored = self.entries.remove(&entry(value, key));
+                is_unstable |= !was_stored;
             }
-            for new in after.iter().filter(|value| before.binary_search(value).is_err()) {
-                is_as_expected &= self.entries.insert(entry(new, key));
+            for value in added_values {
+                let is_new = self.entries.insert(entry(value, key));
+                is_unstable |= !is_new;
             }
         }
-        if !is_as_expected {
+        if is_unstable {
             self.unstable_key = Some(key.to_owned());
         }
     }
 
-    /// Records whether the method has failed for the state whose values are in `after`.
-    fn record_failure(&mut self, key: &str) {
-        let Some(reason) = self.after.failure.take() else {
-            self.failures.remove(key);
-            return;
-        };
+    /// Records that the method fails for the present state of a key.
+    fn record_failure(&mut self, key: &str, reason: String) {
+        // A method may fail for every state, so only the first failure is logged.
         if self.failures.is_empty() {
             let index = self.definition.name;
             tracing::error!(
@@ -211,7 +248,9 @@ impl Table {
                 "an index method fails, so its lookups are refused"
             );
         }
-        if matches!(self.entries, Entries::Disk(_)) && self.failures.len() >= FAILURES_ON_DISK_MAX {
+        // A family on disk may have more keys than fit into memory.
+        let is_on_disk = matches!(self.entries, Entries::Disk(_));
+        if is_on_disk && self.failures.len() >= FAILURES_ON_DISK_MAX {
             self.has_unlisted_failures = true;
             return;
         }
