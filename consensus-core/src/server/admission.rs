@@ -49,14 +49,8 @@ impl Admission {
     /// Returns whether a request exceeds its limit. Transactions and effects have a higher one.
     pub(super) fn is_too_large(request: &Request, command_bytes_max: usize) -> bool {
         let may_be_larger = || match request {
-            Request::Propose(entry) => matches!(
-                GroupCommand::in_entry(entry),
-                Some(
-                    GroupCommand::Transaction(_)
-                        | GroupCommand::ScopedTransaction(..)
-                        | GroupCommand::Effect(_)
-                )
-            ),
+            Request::Propose(entry) => GroupCommand::in_entry(entry)
+                .is_some_and(|command| command.is_transaction_or_effect()),
             Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
             Request::Admin(_) => false,
         };
@@ -256,8 +250,5 @@ fn check_effects(
 }
 
 fn is_transaction(entry: &[u8]) -> bool {
-    matches!(
-        GroupCommand::in_entry(entry),
-        Some(GroupCommand::Transaction(_) | GroupCommand::ScopedTransaction(..))
-    )
+    GroupCommand::in_entry(entry).is_some_and(|command| command.transaction().is_some())
 }

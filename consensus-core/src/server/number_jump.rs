@@ -4,7 +4,7 @@
 use super::{Now, Server};
 use crate::state::{
     releases::Duty,
-    replica::{EnvelopeRef, GroupCommand, NUMBER_JUMP_FROM},
+    replica::{GroupCommand, NUMBER_JUMP_FROM},
 };
 
 impl<C, R> Server<C, R> {
@@ -34,7 +34,7 @@ impl<C, R> Server<C, R> {
     #[inline]
     pub(super) fn awaits_number_jump(&self, now: Now<'_>, entry: &[u8]) -> bool {
         self.needs_number_jump(now)
-            && may_see_numbers(entry)
+            && GroupCommand::may_use_state(entry)
             && (self.may_jump_numbers() || self.is_first_raise_due(now))
     }
 
@@ -49,18 +49,4 @@ impl<C, R> Server<C, R> {
         let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
         to.framework >= NUMBER_JUMP_FROM
     }
-}
-
-/// Returns whether an entry may run the user's commands, or draw a fencing token.
-fn may_see_numbers(entry: &[u8]) -> bool {
-    let has_command = EnvelopeRef::read(entry).is_ok_and(|read| read.body.command().is_some());
-    has_command
-        && matches!(
-            GroupCommand::in_entry(entry),
-            None | Some(
-                GroupCommand::Transaction(_)
-                    | GroupCommand::ScopedTransaction(..)
-                    | GroupCommand::Effect(_)
-            )
-        )
 }

@@ -211,17 +211,7 @@ impl<C, R> Server<C, R> {
         }
         let is_new =
             !self.replica.knows_effects() || self.awaits_span() || self.missing_layout().is_some();
-        is_new
-            && now.node.is_region()
-            && EnvelopeRef::command(entry).is_some()
-            && matches!(
-                GroupCommand::in_entry(entry),
-                None | Some(
-                    GroupCommand::Transaction(_)
-                        | GroupCommand::ScopedTransaction(..)
-                        | GroupCommand::Effect(_)
-                )
-            )
+        is_new && now.node.is_region() && GroupCommand::may_use_state(entry)
     }
 
     /// Returns whether an entry is for keys that a hand-over is moving.

@@ -59,6 +59,11 @@ impl Parts {
         Self::Keys(keys)
     }
 
+    /// Returns the part that is the state with this key in a family.
+    pub(crate) fn of_state(key: &str) -> Self {
+        Self::of_key(Some(Key::of_text(key)))
+    }
+
     /// Returns whether several transactions can each lock some of these parts.
     pub(crate) fn are_several(&self) -> bool {
         match self {

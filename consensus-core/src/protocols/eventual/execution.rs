@@ -297,7 +297,7 @@ impl Replica {
     ) -> Result<(), Failure> {
         let replica_count = self.progress.view.replicas().count().max(1);
         let share = RECORD_BYTES_MAX.max(self.merged_bytes_max() / replica_count);
-        let stored_bytes = self.store.get(key).map_or(0, |stored| stored.bytes.len());
+        let stored_bytes = self.store.record_bytes(key);
         // A command adds no more than this, so most records need not be encoded here.
         let fits_surely = stored_bytes + RECORD_BYTES_MAX <= share;
         if fits_surely || self.config.node_bugs.has(NodeMutant::MergesOutgrowJournal) {

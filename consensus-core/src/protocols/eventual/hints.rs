@@ -73,7 +73,7 @@ impl Replica {
             while bytes < MESSAGE_BYTES
                 && let Some(key) = hints.pop_first()
             {
-                bytes += key.len() + self.store.get(&key).map_or(0, |stored| stored.bytes.len());
+                bytes += key.len() + self.store.record_bytes(&key);
                 keys.insert(key);
             }
             let id = self.next_id();

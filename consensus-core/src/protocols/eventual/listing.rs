@@ -8,7 +8,6 @@ use super::{
     call::{Action, Failure},
     execution::Call,
     mutant::Mutant,
-    record::Item,
     replica::Replica,
     store::{STATE, key_of},
 };
@@ -42,7 +41,7 @@ impl Replica {
         let answer = |name: &str| {
             let key = key_of(STATE, name.as_bytes());
             let (record, durable_at) = self.store.record_with_token(&key);
-            let is_deleted = !record.items.values().any(Item::is_live);
+            let is_deleted = !record.is_live();
             // Leaving out a deleted key reveals its delete.
             let basis = &mut *basis.borrow_mut();
             if !(is_deleted && bugs.has(Mutant::ScanTokenWithoutDeletes)) {

@@ -12,7 +12,7 @@ use super::{
     call::Failure,
     field::{Edit, FieldReader, FieldWriter, Mergeable},
     field_types::Survey,
-    record::{Item, Record},
+    record::Record,
 };
 use crate::{
     base::{
@@ -75,7 +75,7 @@ impl Machine {
     pub(super) fn index_source(self, key: &str, record: &Record) -> impl Fn(&str, &mut Values) {
         let state = LazyCell::new(move || (self.load_for_indexes)(record));
         move |index, values| {
-            if !record.items.values().any(Item::is_live) {
+            if !record.is_live() {
                 return;
             }
             match &*state {

@@ -5,12 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    machine::Machine,
-    record::{Item, Record},
-    store::STATE,
-    view::View,
-};
+use super::{machine::Machine, record::Record, store::STATE, view::View};
 use crate::{
     base::{codec::DecodeError, interface::Interface},
     contract::membership::voters::NodeId,
@@ -128,7 +123,7 @@ impl Metadata {
                     .merge(Record::decode(record)?, &self.rounds.closed);
             }
         }
-        records.retain(|_, record| record.items.values().any(Item::is_live));
+        records.retain(|_, record| record.is_live());
         Ok(records.iter().map(|(name, record)| (key_text(name), machine.export(record))).collect())
     }
 

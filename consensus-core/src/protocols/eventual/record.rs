@@ -41,6 +41,11 @@ pub(super) enum Item {
 }
 
 impl Record {
+    /// Returns whether the key has a state, and not only the marks of removals.
+    pub(super) fn is_live(&self) -> bool {
+        self.items.values().any(Item::is_live)
+    }
+
     /// Returns whether this record has content that an earlier one lacks. Any change of an entry of
     /// a map marks its key as present again, which does not count.
     pub(super) fn adds_to(&self, earlier: &Self) -> bool {

@@ -389,7 +389,7 @@ impl Replica {
 
     /// Returns whether a merge would give a record that the journal refuses, which ends the node.
     fn would_outgrow_journal(&self, key: &Bytes, theirs: &Record, their_bytes: usize) -> bool {
-        let own_bytes = self.store.get(key).map_or(0, |stored| stored.bytes.len());
+        let own_bytes = self.store.record_bytes(key);
         let limit = own_bytes.max(self.merged_bytes_max());
         if own_bytes + their_bytes <= limit {
             return false;

@@ -129,6 +129,11 @@ impl Store {
         self.records.get(&position(key))
     }
 
+    /// Returns the length of a key's encoded record, or 0 if it has none.
+    pub(super) fn record_bytes(&self, key: &Bytes) -> usize {
+        self.get(key).map_or(0, |stored| stored.bytes.len())
+    }
+
     pub(super) fn record(&self, key: &Bytes) -> Record {
         self.record_with_token(key).0
     }

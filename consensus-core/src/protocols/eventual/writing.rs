@@ -77,8 +77,7 @@ impl Replica {
     /// Adds a key to the batch of this step.
     pub(super) fn share(&mut self, key: &Bytes) {
         if self.writes.open.keys.insert(key.clone()) {
-            self.writes.open_bytes +=
-                key.len() + self.store.get(key).map_or(0, |stored| stored.bytes.len());
+            self.writes.open_bytes += key.len() + self.store.record_bytes(key);
         }
     }
 
@@ -242,8 +241,7 @@ impl Replica {
     /// Sends a batch again while it has callers. Otherwise its keys become hints.
     fn retry_batch(&mut self, id: RequestId, batch: &mut Batch, out: &mut Vec<Effect>) {
         batch.missing.retain(|peer| self.progress.view.has(*peer));
-        let size =
-            |key: &Bytes| key.len() + self.store.get(key).map_or(0, |stored| stored.bytes.len());
+        let size = |key: &Bytes| key.len() + self.store.record_bytes(key);
         let fits = batch.keys.iter().map(size).sum::<usize>() <= BATCH_BYTES_MAX;
         if fits && !batch.waiters.is_empty() {
             // The view may have new replicas, and a replica may count by now.

@@ -3,7 +3,7 @@
 #[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
-    Raft,
+    Raft, Term,
     leader::Leader,
     log::TermAt,
     message::{Entry, Message},
@@ -162,14 +162,7 @@ pub(super) fn replicate(
         let sent = Index(prev_index.0 + entries.len() as u64);
         progress.on_sent(sent, entries.iter().map(|entry| entry.payload.size()).sum());
         mutant! { wrong::sent_counts_as_matched(state, progress, sent) }
-        let message = Message::Append {
-            term: state.term(),
-            prev_index,
-            prev_term,
-            entries,
-            commit: state.committed(),
-        };
-        out.push(Effect::Send { to: state.config.peer(peer), message, after: None });
+        send_append(state, peer, prev_index, prev_term, entries, out);
     }
     while let Some((snapshot, part)) = progress.next_part(state.config.snapshot_window()) {
         let Some(bytes) = progress.bodyless_manifest().cloned() else {
@@ -192,12 +185,18 @@ pub(super) fn ask_about_overdue(
     let Some(prev_index) = progress.doubted_index(round) else { return };
     let TermAt::Known(prev_term) = state.log.term_at(prev_index) else { return };
     progress.on_doubt_sent();
-    let message = Message::Append {
-        term: state.term(),
-        prev_index,
-        prev_term,
-        entries: Vec::new(),
-        commit: state.committed(),
-    };
+    send_append(state, peer, prev_index, prev_term, Vec::new(), out);
+}
+
+fn send_append(
+    state: &State,
+    peer: NodeId,
+    prev_index: Index,
+    prev_term: Term,
+    entries: Vec<Entry>,
+    out: &mut Effects<Raft>,
+) {
+    let commit = state.committed();
+    let message = Message::Append { term: state.term(), prev_index, prev_term, entries, commit };
     out.push(Effect::Send { to: state.config.peer(peer), message, after: None });
 }

@@ -112,6 +112,20 @@ impl StateType {
         replica
     }
 
+    /// Decodes a state that was saved in this form. A panic of the user's code becomes an error.
+    pub(crate) fn decode(
+        &self,
+        form: u32,
+        mut encoded: &[u8],
+    ) -> Result<Box<dyn AnyState>, String> {
+        let mut state = (self.default)();
+        match catch_unwind(AssertUnwindSafe(|| state.read_from(form, &mut encoded))) {
+            Ok(Ok(())) => Ok(state),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("reading it panics".to_owned()),
+        }
+    }
+
     /// Returns whether some command can be part of a transaction.
     pub(crate) fn has_transactions(&self) -> bool {
         self.interface.commands.iter().any(|command| (self.is_transactional)(command.name))

@@ -4,11 +4,7 @@ use super::AnyState;
 use crate::{
     base::time::WallTime,
     contract::{log::Index, process::GroupId},
-    state::{
-        parts::{Key, Parts},
-        reply::Rejection,
-        request::split_key,
-    },
+    state::{parts::Parts, reply::Rejection, request::split_key},
 };
 
 /// A function that is called after each command. It cannot change the replica.
@@ -48,6 +44,6 @@ pub struct Observed<'a> {
 /// Copies the part of a state that a command uses.
 pub(crate) fn copy_for<S: AnyState + ?Sized>(state: &S, command: &[u8]) -> Box<dyn AnyState> {
     let key = split_key(command).filter(|_| state.state_type().is_family);
-    let parts = key.map(|(key, _)| Parts::of_key(Some(Key::new(String::from_utf8_lossy(key)))));
+    let parts = key.map(|(key, _)| Parts::of_state(&String::from_utf8_lossy(key)));
     state.copy(parts.as_ref())
 }

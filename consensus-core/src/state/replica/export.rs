@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{AnyState, Program, REPLY_BYTES_MAX, Replica, RestoreError};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
-    state::{effects::Tables, parts::Key, transaction::Parts},
+    state::{effects::Tables, transaction::Parts},
 };
 
 /// The answer to [`EffectQuery::Export`](crate::effects::EffectQuery::Export). A failure is a part
@@ -46,7 +46,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut buffer = ReplyBuffer(Vec::new());
         let write = AssertUnwindSafe(|| match key {
             Some(key) => {
-                let family = self.machine.copy(Some(&Parts::of_key(Some(Key::new(key)))));
+                let family = self.machine.copy(Some(&Parts::of_state(key)));
                 family.write_to(&mut buffer, Nils::Ignored)
             }
             None => self.machine.write_to(&mut buffer, Nils::Ignored),

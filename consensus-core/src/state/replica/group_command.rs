@@ -108,6 +108,19 @@ impl GroupCommand {
         Self::decode_copy(Self::encoded_in_entry(entry)?)
     }
 
+    /// Returns whether this is a step of a transaction or a command about effects. These may carry
+    /// the user's commands.
+    pub(crate) fn is_transaction_or_effect(&self) -> bool {
+        matches!(self, Self::Transaction(_) | Self::ScopedTransaction(..) | Self::Effect(_))
+    }
+
+    /// Returns whether an entry may run the user's commands, or draw a fencing token.
+    pub(crate) fn may_use_state(entry: &[u8]) -> bool {
+        let has_command = EnvelopeRef::read(entry).is_ok_and(|read| read.body.command().is_some());
+        has_command
+            && Self::in_entry(entry).is_none_or(|command| command.is_transaction_or_effect())
+    }
+
     /// Does what [`Self::in_entry`] does, but skips the entries of transactions without decoding
     /// them. They are frequent, so checks for the other commands use this.
     #[inline]

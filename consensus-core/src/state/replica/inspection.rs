@@ -11,7 +11,7 @@ use twox_hash::XxHash3_64;
 use super::{AnyReplica, AnyState, keys::earlier, repair::Replacement};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
-    state::{divergence::StateDigest, effects::Item, parts::Key, spans::Phase, transaction::Parts},
+    state::{divergence::StateDigest, effects::Item, spans::Phase, transaction::Parts},
 };
 
 /// The largest state that a repair copies. It must fit into one message to a peer, and the group's
@@ -150,7 +150,7 @@ impl<'a> Inspection<'a> {
         if !self.0.state_type.is_family {
             return read(&self.0.machine);
         }
-        let only_key = Parts::of_key(Some(Key::new(key)));
+        let only_key = Parts::of_state(key);
         read(&*self.0.machine.copy(Some(&only_key)))
     }
 }

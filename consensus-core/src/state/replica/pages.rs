@@ -23,7 +23,6 @@ use crate::{
     state::{
         effects::{Item, Remainder},
         items::EXAMINED_MAX,
-        parts::Key,
         spans::{Action, Layout, Mutant, Step},
         transaction::Parts,
     },
@@ -197,7 +196,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// key without a state is added, too, so that the target deletes an earlier copy of it.
     fn add_key(&self, page: &mut Page, room: &mut usize, key: &str) -> Result<(), String> {
         // Copying runs the user's code. A panic there must only abort the hand-over.
-        let parts = Parts::of_key(Some(Key::new(key)));
+        let parts = Parts::of_state(key);
         let encoded = catch_unwind(AssertUnwindSafe(|| {
             self.machine.copy(Some(&parts)).encode_checked(self.program.form())
         }))
@@ -233,12 +232,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         for (key, encoded) in &page.states {
             let mut state = (self.state_type.default)();
             if let Err(error) = state.read_from(page.form, &mut &**encoded) {
-                return Err(StopReason::UnreadableCommand {
-                    command: "hand-over".to_owned(),
-                    version: self.versions.program,
-                    known: self.program.version(),
-                    reason: format!("the state of {key:?}: {error}"),
-                });
+                return Err(self.unreadable_state("hand-over", key, &error.to_string()));
             }
             states.push(state);
         }

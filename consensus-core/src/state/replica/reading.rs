@@ -277,6 +277,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(())
     }
 
+    /// Returns why the replica stops at a command that carries a state which it cannot decode.
+    pub(super) fn unreadable_state(&self, command: &str, key: &str, reason: &str) -> StopReason {
+        StopReason::UnreadableCommand {
+            command: command.to_owned(),
+            version: self.versions.program,
+            known: self.program.version(),
+            reason: format!("the state of {key:?}: {reason}"),
+        }
+    }
+
     /// Returns whether an entry has a new idempotency key although the group already keeps `limit`
     /// keys. Such an entry must be refused, since no key is removed within its lifetime.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {

@@ -5,8 +5,6 @@
 //! follows the mark or the previous piece. So no command has run since the states were read, and a
 //! repair never undoes one.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -95,26 +93,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
         let mut decoded = Vec::new();
         for (key, encoded) in states {
-            let state = self.decode_state(form, &encoded).map_err(|reason| {
-                StopReason::UnreadableCommand {
-                    command: "repair".to_owned(),
-                    version: self.versions.program,
-                    known: self.program.version(),
-                    reason: format!("the state of {key:?}: {reason}"),
-                }
-            })?;
+            let state = self.state_type.decode(form, &encoded);
+            let state = state.map_err(|reason| self.unreadable_state("repair", &key, &reason))?;
             decoded.push((key, state));
         }
         Ok(Some(Read::NewStates(Box::new(NewStates(decoded)))))
-    }
-
-    fn decode_state(&self, form: u32, mut encoded: &[u8]) -> Result<Box<dyn AnyState>, String> {
-        let mut state = (self.state_type.default)();
-        match catch_unwind(AssertUnwindSafe(|| state.read_from(form, &mut encoded))) {
-            Ok(Ok(())) => Ok(state),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("reading it panics".to_owned()),
-        }
     }
 
     /// Applies a step that completes no states.

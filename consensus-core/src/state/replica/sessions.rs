@@ -50,7 +50,7 @@ pub(super) struct Sessions {
 
 #[derive(Clone, Debug)]
 pub(super) struct Session {
-    pub(super) last_active: WallTime,
+    last_active: WallTime,
     /// The client has acknowledged the replies to all requests below this one.
     low: RequestId,
     /// For each request from `low` on: a digest of its command, and its reply. `None` if it has not
@@ -72,6 +72,10 @@ pub(super) enum RequestCheck {
 impl Session {
     pub(super) fn new(now: WallTime) -> Self {
         Self { last_active: now, low: RequestId(1), replies: VecDeque::new() }
+    }
+
+    pub(super) fn has_expired(&self, now: WallTime) -> bool {
+        now.since(self.last_active) > SESSION_LIFETIME
     }
 
     /// Looks a request up among those that the session has had.
@@ -128,7 +132,7 @@ impl Sessions {
     }
 
     pub(super) fn expire(&mut self, now: WallTime) {
-        self.table.retain(|_, session| now.since(session.last_active) <= SESSION_LIFETIME);
+        self.table.retain(|_, session| !session.has_expired(now));
     }
 
     /// Opens a session for the entry at `index`, and removes the sessions that have expired by
@@ -161,7 +165,7 @@ impl Sessions {
             return RequestCheck::Refused(Rejection::UnknownSession);
         };
         mutant! { wrong::expired_session_revived(self.bugs, session, now) }
-        if now.since(session.last_active) > SESSION_LIFETIME {
+        if session.has_expired(now) {
             self.table.remove(&id);
             return RequestCheck::Refused(Rejection::UnknownSession);
         }

@@ -6,7 +6,6 @@ use super::{AnyReplica, StoredStates, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
-        parts::Key,
         spans::{Layout, Mutant, Phase},
         transaction::Parts,
     },
@@ -175,11 +174,8 @@ impl AnyReplica {
             return 0;
         }
         let mut bytes = Vec::new();
-        let write = || {
-            self.machine
-                .copy(Some(&Parts::of_key(Some(Key::new(key)))))
-                .write_to(&mut bytes, Nils::Ignored)
-        };
+        let write =
+            || self.machine.copy(Some(&Parts::of_state(key))).write_to(&mut bytes, Nils::Ignored);
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(write)).ok();
         bytes.len() as u64
     }

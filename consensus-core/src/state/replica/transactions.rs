@@ -13,7 +13,6 @@ use crate::{
     },
     state::{
         effects::EffectQuery,
-        parts::Key,
         reply::collect_reply,
         request::{MARK, split_key},
         state_machine::operation_name,
@@ -54,11 +53,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let queries = match EffectQuery::in_request(query) {
             Some(EffectQuery::WithCursor(query)) => vec![query],
             Some(EffectQuery::Scan(range)) => {
-                return Some(Parts::of_key(Some(Key::new(range.first()))));
+                return Some(Parts::of_state(range.first()));
             }
             // The previous page has ended just above a locked key.
             Some(EffectQuery::ScanDown(range)) => {
-                return Some(Parts::of_key(Some(Key::new(range.end?.strip_suffix('\0')?))));
+                return Some(Parts::of_state(range.end?.strip_suffix('\0')?));
             }
             Some(EffectQuery::Export) => return Some(Parts::All),
             Some(EffectQuery::Within(_, inner)) => {

@@ -6,7 +6,7 @@ use super::{
     Mutant, Read, Rejection, Replica, RequestId,
     envelope::BodyRef,
     keys::Keys,
-    sessions::{RequestCheck, SESSION_LIFETIME, Session, Sessions},
+    sessions::{RequestCheck, Session, Sessions},
     voter_clocks::ClockReading,
 };
 use crate::{
@@ -129,8 +129,7 @@ pub(super) fn unknown_session_executed(sessions: &Sessions) -> Option<RequestChe
 }
 
 pub(super) fn expired_session_revived(bugs: Bugs<Mutant>, session: &mut Session, now: WallTime) {
-    if bugs.has(Mutant::ExpiredSessionRevived) && now.since(session.last_active) > SESSION_LIFETIME
-    {
+    if bugs.has(Mutant::ExpiredSessionRevived) && session.has_expired(now) {
         *session = Session::new(now);
     }
 }

@@ -11,10 +11,6 @@ impl Span {
     pub(crate) fn ends_with(&self, upper_part: &Self) -> bool {
         self.covers(upper_part) && self.end == upper_part.end
     }
-
-    pub(crate) fn is_just_below(&self, upper: &Self) -> bool {
-        self.end.as_ref() == Some(&upper.start)
-    }
 }
 
 impl Ownership {

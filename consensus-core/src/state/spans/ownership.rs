@@ -250,7 +250,7 @@ impl Ownership {
             Action::Expect(incoming, _) => {
                 let fits = match &self.span {
                     // A merge adds the span just above the present one.
-                    Some(owned) => owned.end.as_ref() == Some(&incoming.start),
+                    Some(owned) => owned.is_just_below(incoming),
                     // A split needs a new group.
                     None => self.last == 0,
                 };

@@ -74,6 +74,11 @@ impl Span {
             && self.end.as_ref().is_none_or(|end| position < end.as_bytes())
     }
 
+    /// Returns whether it ends where another span begins.
+    pub(crate) fn is_just_below(&self, upper: &Self) -> bool {
+        self.end.as_ref() == Some(&upper.start)
+    }
+
     /// Returns whether it has all positions of another span.
     pub fn covers(&self, other: &Self) -> bool {
         let reaches_as_far = match (&self.end, &other.end) {

@@ -3,10 +3,7 @@
 //! In a snapshot, a family is a MessagePack map from keys to states. A row has the same bytes as a
 //! value of that map, so most rows are copied to and from snapshots unchanged.
 
-use std::{
-    io::{self, Read, Write},
-    panic::{AssertUnwindSafe, catch_unwind},
-};
+use std::io::{self, Read, Write};
 
 use super::{StoredStates, index_values};
 use crate::{
@@ -25,16 +22,13 @@ const ONE_ENTRY: u8 = 0x81;
 impl StoredStates {
     /// Returns a family with the state in a row. After a failure, the family is empty.
     pub(super) fn decode_row(&self, key: &str, row: &[u8]) -> Box<dyn AnyState> {
-        let mut family = (self.state_type.default)();
         let (form, encoded) = row_as_family(key, row);
-        let reason = match catch_unwind(AssertUnwindSafe(|| family.read_from(form, &mut &*encoded)))
-        {
-            Ok(Ok(())) => return family,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "reading it panics".to_owned(),
+        let reason = match self.state_type.decode(form, &encoded) {
+            Ok(family) => return family,
+            Err(reason) => reason,
         };
         self.table.rows().fail(ReadFailure::OtherState { key: key.to_owned(), reason });
-        family
+        (self.state_type.default)()
     }
 
     /// Returns the row for the only state of a family, unless it would be read back changed.
