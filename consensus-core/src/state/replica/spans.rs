@@ -9,9 +9,10 @@ use super::{
     AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply,
     keys::MOVED_KEYS_REMOVED_FROM, pages::ReadPage, transaction_keys::FORMER_HOMES,
 };
+#[cfg(feature = "mutants")]
+use crate::base::bug_switch::Bugs;
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{Decode, to_compact},
         node_mutant::Mutant as NodeMutant,
         time::WallTime,
