@@ -89,6 +89,7 @@ format:
 lint:
 	.ci/lint-scripts
 	.ci/check-imports
+	.ci/check-mutants
 	.ci/check-public-items
 	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 

@@ -16,7 +16,7 @@
 pub(crate) mod s3;
 pub(crate) mod store;
 // What they contain.
-mod mutants;
+mod wrong;
 pub(crate) mod objects;
 pub(crate) mod points;
 // Who reads, deletes and writes them.

@@ -129,7 +129,7 @@ impl Archive {
 /// The hash ends with the length, so that a listing shows whether an object was cut short.
 fn hash_of(stored: &[u8]) -> String {
     if ArchiveBug::ObjectOverwritten.is_back() {
-        return super::mutants::constant_hash();
+        return super::wrong::constant_hash();
     }
     format!("{}-{}", hex::encode(Sha256::digest(stored)), stored.len())
 }

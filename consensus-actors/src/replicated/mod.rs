@@ -8,7 +8,7 @@ pub(crate) mod client;
 pub(crate) mod export;
 pub(crate) mod family;
 pub(crate) mod lookup;
-mod mutants;
+mod wrong;
 pub(crate) mod scan;
 pub(crate) mod session;
 pub(crate) mod simulate;

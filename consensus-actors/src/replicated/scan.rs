@@ -414,7 +414,7 @@ pub(super) async fn confirm_together(parts: &mut [Part], deadline: Option<Durati
 
 async fn confirm(part: &mut Part, deadline: Option<Duration>) -> Result {
     let mut ask = read_index_request();
-    super::mutants::maybe_accept_stale_answer(&mut ask);
+    super::wrong::maybe_accept_stale_answer(&mut ask);
     let call = Call::<()>::new(Arc::clone(&part.sink), Ok(ask)).with_deadline(deadline);
     match call.encoded_answer().await {
         Ok(answer) => part.confirmed = answer.token,

@@ -22,7 +22,7 @@ use super::{
     commands::Report,
     history::{Finish, HistoryId, Outcome, Task},
     limits::shortened,
-    mutants,
+    wrong,
     threads::Pulse,
 };
 use crate::{
@@ -98,7 +98,7 @@ impl Assignment {
             hash.update(restarts.to_le_bytes());
         }
         hash.update((occurrence as u64).to_le_bytes());
-        mutants::maybe_add_time_to_key(&mut hash, self.sent_at);
+        wrong::maybe_add_time_to_key(&mut hash, self.sent_at);
         hex::encode(&hash.finalize()[..16])
     }
 }

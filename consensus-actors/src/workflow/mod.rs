@@ -61,7 +61,7 @@ mod attempt;
 mod calls;
 mod executor;
 mod flow;
-mod mutants;
+mod wrong;
 mod replay;
 mod step;
 

@@ -20,7 +20,7 @@ use super::{
         CONCURRENT_STEPS_MAX, HISTORY_BYTES_MAX, INTERRUPTIONS_MAX, NAME_BYTES_MAX,
         REPEATED_WORK_AGE_MAX, SIGNAL_BYTES_MAX, SIGNALS_MAX, SUPPLIED_BYTES_MAX, VALUE_BYTES_MAX,
     },
-    mutants,
+    wrong,
 };
 use crate::base::known_bugs::WorkflowBug;
 
@@ -89,7 +89,7 @@ pub(super) fn apply(run: &mut Option<Box<Record>>, command: Command, cx: &mut dy
         }
         (_, Command::MarkCommitted { .. }) => refuse_late_transaction(),
         (_, Command::Signal { .. }) if WorkflowBug::LateSignalRefused.is_back() => {
-            mutants::refuse_signal()
+            wrong::refuse_signal()
         }
         // A refusal would abort the transaction around a late signal, such as a customer's payment.
         (_, _) => Ok(Receipt::Ignored),
@@ -453,7 +453,7 @@ impl Record {
                 continue;
             }
             let sink = match task.position {
-                Some(_) if WorkflowBug::StepsShareOneSink.is_back() => mutants::SHARED_SINK,
+                Some(_) if WorkflowBug::StepsShareOneSink.is_back() => wrong::SHARED_SINK,
                 Some(position) => &self.history.entries[position].operation.name,
                 None => REPLAY_SINK,
             };

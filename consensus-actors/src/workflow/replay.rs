@@ -20,7 +20,7 @@ use super::{
     commands::{Next, Report},
     history::{Deadline, Finish, History, Kind, Operation, Outcome, Planned},
     limits::{HISTORY_BYTES_MAX, NAME_BYTES_MAX, OPERATIONS_MAX},
-    mutants,
+    wrong,
 };
 use crate::{
     base::{known_bugs::WorkflowBug, runtime::LocalFuture},
@@ -120,7 +120,7 @@ impl Replay {
         }
         let positions = self.position..self.position + requests.len();
         if !requests.is_empty() && self.position == self.history.entries.len() {
-            mutants::maybe_start_unplanned_step(self, self.position, &mut requests[0]).await;
+            wrong::maybe_start_unplanned_step(self, self.position, &mut requests[0]).await;
             return Err(self.plan(&requests).map_or_else(Halt::Fault, Halt::Reached));
         }
         for (position, request) in positions.clone().zip(&requests) {

@@ -14,7 +14,7 @@ pub(crate) mod entries;
 pub(crate) mod export;
 pub(crate) mod follow;
 pub(crate) mod last_backup;
-mod mutants;
+mod wrong;
 pub(crate) mod peers;
 pub(crate) mod recover;
 pub(crate) mod restore;

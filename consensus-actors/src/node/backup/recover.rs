@@ -1,6 +1,6 @@
 //! Reads the data directories that are left, and makes a seed from the newest copy of each group.
 
-use super::mutants;
+use super::wrong;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -428,7 +428,7 @@ impl Recovery {
         // The old directory has the decisions of earlier acceptors, and a map that shows moves of
         // keys which the surviving copies may have missed.
         let directory = newest_directory(&mut survivors)?;
-        let spans = settle_spans(&survivors, &mutants::maybe_forget_regions(directory.regions()))?;
+        let spans = settle_spans(&survivors, &wrong::maybe_forget_regions(directory.regions()))?;
         Ok(Self { survivors, spans, directory })
     }
 
@@ -753,7 +753,7 @@ fn write_seed(
                 Some(copy) => {
                     seed.add_group(*group, |out| copy.write(seed_id, &additions[group], out))?
                 }
-                None if mutants::skips_lost_group(seed, *group) => {}
+                None if wrong::skips_lost_group(seed, *group) => {}
                 // A lost group begins empty, but from the seed like all others. Otherwise its
                 // numbers would fall, and receivers would take its new messages for repeats. A lost
                 // root would also take the keys of its regions.

@@ -12,7 +12,7 @@ use super::{
         ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
         missing_approvers,
     },
-    mutants,
+    wrong,
     request::{MemberRole, MembershipRequest},
 };
 use crate::{
@@ -119,7 +119,7 @@ async fn check_next_epoch(
 ) -> Result<(), String> {
     let history = auth.keys().history;
     let next =
-        mutants::maybe_abandoned_keyring(&history, present).or(next_keyring(&history, present));
+        wrong::maybe_abandoned_keyring(&history, present).or(next_keyring(&history, present));
     let next = next.ok_or_else(|| ChangeError::NotApproved.to_string())?;
     let approved = Step::between(present, next);
     if requested != approved {

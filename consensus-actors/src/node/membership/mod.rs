@@ -8,7 +8,7 @@ mod description;
 mod eventual;
 pub(crate) mod list;
 pub(crate) mod margin;
-mod mutants;
+mod wrong;
 pub(crate) mod new_node;
 pub(crate) mod request;
 pub(crate) mod survey;

@@ -19,7 +19,7 @@ use super::{
     budget::row_bytes,
     engine::{Cache, RowFile},
     invariants::check_page,
-    mutants,
+    wrong,
 };
 use crate::base::{invariants::assert_if_simulated, known_bugs::KnownBug, sync::lock};
 
@@ -122,7 +122,7 @@ impl LayeredRows {
         assert_if_simulated(self, || layers.check_commit_has_begun());
         layers.frozen.pop_front();
         layers.view = Some(Arc::new(view));
-        mutants::maybe_drop_new_changes(layers);
+        wrong::maybe_drop_new_changes(layers);
     }
 
     pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
@@ -361,7 +361,7 @@ fn merge(
         });
         let Some((place, _)) = next else { break };
         let (key, value) = layers[place].next().expect("it was peeked at");
-        if mutants::ignores_deletion(value.as_ref()) {
+        if wrong::ignores_deletion(value.as_ref()) {
             continue;
         }
         for older in &mut layers[place + 1..] {

@@ -21,7 +21,7 @@ mod engine;
 mod header;
 mod invariants;
 mod layers;
-mod mutants;
+mod wrong;
 mod prefetch;
 mod replica_file;
 mod rewrite;

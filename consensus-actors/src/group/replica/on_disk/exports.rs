@@ -11,7 +11,7 @@ use consensus_core::{
     snapshot::{Report, Saved},
 };
 
-use super::{REVIEW_EVERY, mutants};
+use super::{REVIEW_EVERY, wrong};
 use crate::{
     base::known_bugs::KnownBug,
     group::replica::ReplicaHost,
@@ -113,7 +113,7 @@ impl ReplicaHost {
         if is_unused && disk.newest_snapshot.is_some() {
             // A later snapshot comes from a peer, and is yet to be imported.
             self.remove_snapshots(disk.checkpoint_index());
-            mutants::maybe_remove_later_snapshots(self);
+            wrong::maybe_remove_later_snapshots(self);
         }
         // After a failure, an idle Raft leader would not order another snapshot by itself.
         if is_export_due || self.snapshots.has_waiters() {

@@ -9,7 +9,7 @@
 
 mod exports;
 mod jobs;
-mod mutants;
+mod wrong;
 mod prefetch;
 mod rewrites;
 mod turns;
@@ -245,7 +245,7 @@ impl ReplicaHost {
         let changes = rows.freeze();
         self.move_log_into_tail();
         let checkpoint = Checkpoint::new(cut, head_bytes, progress);
-        mutants::maybe_report_before_commit(self, &checkpoint);
+        wrong::maybe_report_before_commit(self, &checkpoint);
         self.add_job(FileJob::Commit(changes, Some(checkpoint)));
     }
 
