@@ -16,9 +16,9 @@
 pub(crate) mod s3;
 pub(crate) mod store;
 // What they contain.
-mod wrong;
 pub(crate) mod objects;
 pub(crate) mod points;
+mod wrong;
 // Who reads, deletes and writes them.
 pub(crate) mod archiver;
 mod generation;

@@ -7,6 +7,7 @@ pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub(crate) mod duration;
 pub(crate) mod error;
+pub(crate) mod hidden;
 pub(crate) mod invariants;
 pub(crate) mod json;
 pub(crate) mod known_bugs;

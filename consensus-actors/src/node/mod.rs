@@ -64,7 +64,10 @@ use actix::{Addr, ArbiterHandle};
 use consensus_core::{NodeId, WallTime, directory::Directory};
 
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        hidden::hidden,
+    },
     group::registry::Groups,
     net::transport::{
         Dialer, Identity, REMOVED, Requests, Standing, external_client::ConnectionLimit,
@@ -95,24 +98,7 @@ pub struct Node {
     pub(crate) shared: SharedHandle,
 }
 
-/// An `Arc<Shared>` whose type is hidden. Otherwise each object file that names a [`Node`] would
-/// have a megabyte of debug information.
-#[derive(Clone)]
-pub(crate) struct SharedHandle(Arc<dyn std::any::Any + Send + Sync>);
-
-impl From<Arc<Shared>> for SharedHandle {
-    fn from(shared: Arc<Shared>) -> Self {
-        Self(Arc::new(shared))
-    }
-}
-
-impl std::ops::Deref for SharedHandle {
-    type Target = Arc<Shared>;
-
-    fn deref(&self) -> &Arc<Shared> {
-        self.0.downcast_ref().expect("it was made of this type")
-    }
-}
+hidden!(pub(crate) SharedHandle: Arc<Shared>);
 
 /// The identity and the services of a node, which its handles, tasks and HTTP server share.
 pub(crate) struct Shared {

@@ -8,11 +8,11 @@ pub(crate) mod client;
 pub(crate) mod export;
 pub(crate) mod family;
 pub(crate) mod lookup;
-mod wrong;
 pub(crate) mod scan;
 pub(crate) mod session;
 pub(crate) mod simulate;
 pub(crate) mod streams;
+mod wrong;
 
 use std::path::Path;
 

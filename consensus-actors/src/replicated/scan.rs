@@ -29,7 +29,6 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         runtime::{join_all, try_join_all},
     },
     group::calls::{

@@ -17,6 +17,8 @@ use metrics::{
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
+use crate::base::hidden::hidden;
+
 /// The upper bounds of the buckets for durations, in seconds.
 const BUCKETS: [f64; 14] =
     [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
@@ -38,9 +40,11 @@ pub fn install_metrics_recorder() -> bool {
 /// The recorder of a node. A node without HTTP has none, and records nothing.
 #[derive(Clone)]
 pub(crate) struct Metrics {
-    recorder: Option<Arc<PrometheusRecorder>>,
+    recorder: Option<NodeRecorder>,
     pub(crate) totals: Arc<Totals>,
 }
+
+hidden!(NodeRecorder: PrometheusRecorder);
 
 /// Sums over the program's groups, for the console.
 #[derive(Default)]
@@ -80,7 +84,7 @@ impl Metrics {
     pub(crate) fn new(is_served: bool) -> Self {
         let builder = || PrometheusBuilder::new().set_buckets(&BUCKETS).expect("there are buckets");
         Self {
-            recorder: is_served.then(|| Arc::new(builder().build_recorder())),
+            recorder: is_served.then(|| builder().build_recorder().into()),
             totals: Arc::default(),
         }
     }

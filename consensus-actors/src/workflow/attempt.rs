@@ -22,8 +22,8 @@ use super::{
     commands::Report,
     history::{Finish, HistoryId, Outcome, Task},
     limits::shortened,
-    wrong,
     threads::Pulse,
+    wrong,
 };
 use crate::{
     base::{arguments::RawArgument, duration::bounded, error::Result, known_bugs::WorkflowBug},

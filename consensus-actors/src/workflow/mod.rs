@@ -61,9 +61,9 @@ mod attempt;
 mod calls;
 mod executor;
 mod flow;
-mod wrong;
 mod replay;
 mod step;
+mod wrong;
 
 // The callers' side.
 mod client;

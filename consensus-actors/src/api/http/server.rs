@@ -66,7 +66,7 @@ pub(crate) fn serve(ports: HttpPorts, node: Arc<Shared>) -> io::Result<Vec<Serve
         public: HttpConnections::new(ports.connections),
     });
     let hosts = Arc::new(origin::Hosts(node.settings.http_hosts()));
-    let data = AppData { node, hosts, connections, is_public: false };
+    let data = AppData { node: node.into(), hosts, connections, is_public: false };
     let mut servers = Vec::new();
     if let Some(listener) = ports.cluster {
         servers.push(serve_on(listener, Acceptor::for_cluster(&data), data.clone())?);

@@ -44,7 +44,7 @@ use crate::{
     base::error::{Code, Error, Result},
     group::{calls::hangup::Hangup, replica::Inbox},
     net::access::Role,
-    node::{Node, Shared, extensions::routes::RouteSource},
+    node::{Node, Shared, SharedHandle, extensions::routes::RouteSource},
     telemetry::trace::in_span,
     transactions::panic_guard::catch_panic,
 };
@@ -461,7 +461,7 @@ type Application = RcService<actix_http::Request, ServiceResponse, actix_web::Er
 /// What all applications of a listener have.
 #[derive(Clone)]
 pub(super) struct AppData {
-    pub(super) node: Arc<Shared>,
+    pub(super) node: SharedHandle,
     pub(super) hosts: Arc<Hosts>,
     pub(super) connections: Arc<AllConnections>,
     pub(super) is_public: bool,
@@ -470,6 +470,7 @@ pub(super) struct AppData {
 impl AppData {
     async fn build(self, all: &[AddRoutes]) -> Result<Application, ()> {
         let Self { node, hosts, connections, is_public } = self;
+        let node: Arc<Shared> = Arc::clone(&node);
         let app = App::new()
             .app_data(hosts)
             .app_data(connections)

@@ -26,6 +26,7 @@ use crate::{
     base::{
         clock::{NodeClock, TickReceiver},
         error::{Error, Result},
+        hidden::hidden,
         sync::lock,
     },
     group::calls::pending_call::{CallSink, PendingCall, Responder, WAITING_MAX},
@@ -77,11 +78,13 @@ pub(crate) struct Shared {
 /// The replica of an eventual group on this node.
 pub(crate) struct Inbox {
     pub(crate) group: Addressee,
-    pub(crate) actor: Addr<EventualReplica>,
+    pub(crate) actor: ReplicaAddress,
     pub(crate) shared: Arc<Shared>,
     pub(crate) clock: NodeClock,
     pub(crate) fragments: Fragments,
 }
+
+hidden!(pub(crate) ReplicaAddress: Addr<EventualReplica>);
 
 impl Inbox {
     fn push(&self, request: Request, caller: Caller) {

@@ -19,6 +19,7 @@ use super::roles::DecisionWaiters;
 use crate::{
     base::{
         error::{Code, Error, Result},
+        hidden::hidden,
         sync::lock,
     },
     config::{choices::DecisionProtocol, table::DECISIONS_PROTOCOL},
@@ -45,12 +46,14 @@ pub(in crate::node) fn protocol_id() -> GroupId {
 /// The sets of acceptors, as this node knows them.
 pub(crate) struct AcceptorSets {
     seed: Option<Arc<Seed>>,
-    sets: Mutex<Sets>,
+    sets: SharedSets,
     /// The decisions of all sets that this node knows of.
     names: Mutex<BTreeSet<Name>>,
     /// Notifies callers that [`AcceptorSets::route`] may have changed.
     pub(in crate::node) changed: Notify,
 }
+
+hidden!(SharedSets: Mutex<Sets>);
 
 #[derive(Default)]
 struct Sets {
@@ -82,7 +85,7 @@ impl AcceptorSets {
     pub(in crate::node) fn new(seed: Option<Arc<Seed>>) -> Self {
         let restored = seed.iter().flat_map(|seed| seed.decisions.keys());
         let names = Mutex::new(restored.map(|name| name.as_str().into()).collect());
-        Self { seed, sets: Mutex::default(), names, changed: Notify::new() }
+        Self { seed, sets: Mutex::new(Sets::default()).into(), names, changed: Notify::new() }
     }
 
     pub(in crate::node) fn route(&self, name: &str) -> Route {

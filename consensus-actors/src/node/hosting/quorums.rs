@@ -27,6 +27,7 @@ use super::{node_actor::NodeActor, start_group::NewGroup};
 use crate::{
     base::{
         error::{Code, Error, Result},
+        hidden::hidden,
         known_bugs::KnownBug,
         runtime,
         sync::lock,
@@ -59,11 +60,13 @@ struct Subscriber {
     /// `None` once the family is sharded. All its nodes then use majorities.
     rule: Option<QuorumRule>,
     family: Option<Arc<ShardedFamily>>,
-    proposer: Arc<RoleSlot<MultiPaxos>>,
+    proposer: ProposerSlot,
     status: Arc<GroupStatus>,
     /// Confirms that the proposer has got the latest rule.
     receipt: Option<oneshot::Receiver<()>>,
 }
+
+hidden!(ProposerSlot: Arc<RoleSlot<MultiPaxos>>);
 
 impl NodeActor {
     /// Lets a group under Multi-Paxos begin without reports, if its nodes can differ in `phase1`.
@@ -117,6 +120,7 @@ impl NodeActor {
     ) {
         let Some(directory) = &self.directory else { return };
         let status = Arc::clone(status);
+        let proposer = proposer.into();
         let subscriber = Subscriber { rule: Some(rule), family, proposer, status, receipt: None };
         lock(&directory.quorums.groups).insert(name, subscriber);
         directory.quorums.has_groups.notify_one();

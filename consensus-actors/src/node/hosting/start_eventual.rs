@@ -134,7 +134,8 @@ impl NodeActor {
 
         let clock = self.time.clone();
         let fragments = Default::default();
-        let inbox = Arc::new(Inbox { group, actor: actor.clone(), shared, clock, fragments });
+        let inbox =
+            Arc::new(Inbox { group, actor: actor.clone().into(), shared, clock, fragments });
         self.records.register(data, Arc::clone(&inbox) as _);
         // The first record of the data precedes that of the log: see `check_eventual_data`.
         let first = effects.into_iter().map(|effect| match effect {

@@ -12,8 +12,8 @@ use super::{
         ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
         missing_approvers,
     },
-    wrong,
     request::{MemberRole, MembershipRequest},
+    wrong,
 };
 use crate::{
     base::{
@@ -118,8 +118,8 @@ async fn check_next_epoch(
     requested: Step,
 ) -> Result<(), String> {
     let history = auth.keys().history;
-    let next =
-        wrong::maybe_abandoned_keyring(&history, present).or(next_keyring(&history, present));
+    let next = wrong::maybe_abandoned_keyring(&history, present)
+        .or_else(|| next_keyring(&history, present));
     let next = next.ok_or_else(|| ChangeError::NotApproved.to_string())?;
     let approved = Step::between(present, next);
     if requested != approved {

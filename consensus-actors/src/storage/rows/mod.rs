@@ -21,10 +21,10 @@ mod engine;
 mod header;
 mod invariants;
 mod layers;
-mod wrong;
 mod prefetch;
 mod replica_file;
 mod rewrite;
+mod wrong;
 
 use std::collections::BTreeMap;
 

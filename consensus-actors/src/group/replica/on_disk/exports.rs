@@ -13,7 +13,6 @@ use consensus_core::{
 
 use super::{REVIEW_EVERY, wrong};
 use crate::{
-    base::known_bugs::KnownBug,
     group::replica::ReplicaHost,
     storage::snapshots::{RemoveUpTo, Save},
 };

@@ -9,11 +9,11 @@
 
 mod exports;
 mod jobs;
-mod wrong;
 mod prefetch;
 mod rewrites;
 mod turns;
 mod watchdog;
+mod wrong;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -24,7 +24,7 @@ use consensus_core::{
     Index, Time,
     internal::{Tail, deleted_bytes},
     rows::ReadFailure,
-    snapshot::{Cut, Manifest, Report, Saved, SnapshotId},
+    snapshot::{Cut, Manifest, Saved, SnapshotId},
 };
 use tokio::{sync::Semaphore, time::sleep};
 
