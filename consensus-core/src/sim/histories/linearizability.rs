@@ -102,8 +102,8 @@ pub enum Verdict {
 
 /// Checks `history` against `model`, giving up after `steps_max` applications of the model.
 ///
-/// The steps bound the time. The memory is bounded by [`crate::sim::REMEMBERED_MAX`] points that the
-/// search remembers, and by one state for each operation that is placed.
+/// The steps bound the time. The memory is bounded by [`crate::sim::REMEMBERED_MAX`] points that
+/// the search remembers, and by one state for each operation that is placed.
 pub fn check<M: Model>(
     model: &M,
     history: &[Operation<M::Call, M::Return>],

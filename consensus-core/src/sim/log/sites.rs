@@ -21,8 +21,8 @@ use crate::{
 /// The time for the election, the sessions and the group's version, before the first put.
 const START: Duration = Duration::from_secs(10);
 
-/// One node at each site, with a family of [`Store`](crate::sim::Store). Timeouts are the defaults of a
-/// node, and a sync takes 0.5 ms.
+/// One node at each site, with a family of [`Store`](crate::sim::Store). Timeouts are the defaults
+/// of a node, and a sync takes 0.5 ms.
 #[derive(Clone, Debug, Default)]
 pub struct Sites {
     /// The delay of each link in one direction, by sender and receiver.
