@@ -9,7 +9,7 @@ pub struct Versions {
     /// The version of this framework. It determines which encodings of entries and snapshots, and
     /// which rules, the group may use.
     pub framework: u32,
-    /// The version of the program: [`StateMachine::VERSION`].
+    /// The version of the program: [`StateMachine::VERSION`](crate::StateMachine::VERSION).
     pub program: u32,
 }
 
@@ -37,5 +37,5 @@ impl Versions {
 /// The version of this framework's entries, snapshots and rules.
 ///
 /// A group uses a new version only when all its members support it: see
-/// [`GroupCommand::Raise`](super::GroupCommand).
+/// [`GroupCommand::Raise`](crate::replica::GroupCommand).
 pub const FRAMEWORK_VERSION: u32 = 8;
