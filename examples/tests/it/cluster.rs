@@ -484,7 +484,7 @@ pub(crate) fn serve(flags: Vec<(&'static str, String)>, changed: &[(&str, &str)]
     serve_by(counter_command(), flags, changed)
 }
 
-fn serve_by(
+pub(crate) fn serve_by(
     mut command: Command,
     flags: Vec<(&'static str, String)>,
     changed: &[(&str, &str)],

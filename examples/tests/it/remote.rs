@@ -9,16 +9,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use consensus_actors::{CommitToken, prelude::*};
+use consensus_actors::{CommitToken, eventual::LastWrite, prelude::*};
 use serde_json::json;
 use tokio::{runtime::Runtime, task::LocalSet};
 
 use crate::{
-    cluster::{Cluster, TIME_LIMIT},
+    cluster::{Cluster, TIME_LIMIT, serve_by},
     http,
     load::{Add, History},
     peer,
-    process::{Signal, counter_command, eventually, run, signal},
+    process::{Signal, cart_command, counter_command, eventually, run, signal},
     transport::await_closed,
 };
 
@@ -39,6 +39,21 @@ impl Counter {
     #[query]
     fn get(&self) -> i64 {
         self.value
+    }
+}
+
+/// A part of the state that the nodes of `examples/cart.rs` host.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = eventual, keyed = String)]
+struct Cart {
+    note: LastWrite<String>,
+}
+
+#[replicated]
+impl Cart {
+    #[command]
+    fn set_note(&mut self, note: String, cx: &mut Cx) {
+        self.note.set(cx, note);
     }
 }
 
@@ -159,6 +174,32 @@ fn client_leaves_a_paused_leader() {
         assert_eq!(total, 11, "it counts once, though two leaders were asked");
         signal(cluster.process(leader).pid(), Signal::Continue);
         assert_eq!(hits.add(100).deadline(TIME_LIMIT).await.expect("added"), 111);
+    });
+}
+
+// Goal: the client of an eventual group leaves a stopped node, although it cannot even write a probe.
+// Method: send more than the buffers of a connection hold.
+#[test]
+fn client_leaves_a_paused_node_whose_connection_is_full() {
+    let mut cluster = Cluster::prepare(3);
+    for id in cluster.ids() {
+        let command = serve_by(cart_command(), cluster.flags(id), &[("--protocol", "eventual")]);
+        cluster.run(id, command);
+    }
+    cluster.await_ready();
+    let addresses = Vec::from_iter(peers(&cluster).iter().map(ToString::to_string));
+    runtime().block_on(async {
+        let carts =
+            CartClient::connect(addresses, "carts").family().await.expect("a node is there");
+        let cart = carts.at("alice");
+        cart.set_note("first".to_owned()).deadline(TIME_LIMIT).await.expect("node 1 takes it");
+        signal(cluster.process(1).pid(), Signal::Stop);
+        let mut large_calls = tokio::task::JoinSet::new();
+        for _ in 0..64 {
+            large_calls.spawn(cart.set_note("n".repeat(300_000)).deadline("1s").into_future());
+        }
+        assert!(large_calls.join_all().await.iter().all(Result::is_err));
+        cart.set_note("last".to_owned()).deadline(TIME_LIMIT).await.expect("another node takes it");
     });
 }
 
