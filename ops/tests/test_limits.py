@@ -68,6 +68,15 @@ class Memory(Case):
         node.cli("snapshot", "save", "shelf")
         node.cli("backup", "save", "b" * 255)
 
+    def test_large_stack_leaves_room_for_the_heap(self):
+        (node,) = start(self.cluster(1, program="large"))
+        node.call("fill", "shelf", count=3000, **{"from": 0})
+        # The large stack of a worker has 64 MiB, and so only just fits.
+        limit = idle_data_bytes(node) + (64 << 20) + (512 << 10)
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+        node.cli("backup", "save", "backup")
+        self.assertEqual(node.query("count", "shelf"), 3000)
+
     def test_state_is_not_copied_without_room(self):
         nodes = start(self.cluster(program="large", digest_every="1s"))
         items = 60_000

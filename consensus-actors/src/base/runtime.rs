@@ -1,9 +1,8 @@
 //! Starting tasks, and whether an actor can start tasks and timers.
 
-use std::{future::poll_fn, io, pin::Pin, task::Poll};
+use std::{future::poll_fn, pin::Pin, task::Poll};
 
 use actix::{Actor, Addr, Context};
-use consensus_core::msgpack::STATE_STACK_BYTES;
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use crate::base::abort::AbortOnPanic;
@@ -48,14 +47,6 @@ pub(crate) fn guarded<F: Future>(future: F) -> impl Future<Output = F::Output> {
         let _guard = AbortOnPanic("task");
         future.as_mut().poll(cx)
     })
-}
-
-/// Starts a thread that encodes or decodes a state. `spawn` gets the size of its stack.
-///
-/// The stack must suffice for the most deeply nested state that can be read back. A resource limit
-/// counts all of it, and may leave room only for a stack that suffices for usual states.
-pub(crate) fn with_state_stack<T>(spawn: impl Fn(usize) -> io::Result<T>) -> io::Result<T> {
-    spawn(STATE_STACK_BYTES).or_else(|_| spawn(STATE_STACK_BYTES / 16))
 }
 
 /// Tells whether this thread runs an async runtime.

@@ -1,12 +1,17 @@
 //! How much memory the process may still use, as Linux reports it.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path, sync::Mutex};
 
 use consensus_core::msgpack::STATE_STACK_BYTES;
 use rustix::process::{Resource, getrlimit};
 
+use crate::base::sync::lock;
+
 /// What resource limits count for the stacks and heaps of two workers, although little is used.
 const WORKER_BYTES: u64 = 3 * STATE_STACK_BYTES as u64;
+
+/// What a new stack must leave for the heap under a resource limit.
+const HEAP_RESERVE_BYTES: u64 = 32 << 20;
 
 /// A state is assumed to need up to this many bytes of memory for each byte of its encoding.
 const EXPANSION: u64 = 16;
@@ -38,12 +43,8 @@ impl Memory {
         let status = text(root, "proc/self/status");
         let machine = text(root, "proc/meminfo");
         let own = |name| field(&status, name).unwrap_or(0) << 10;
-        let left = |resource, name| {
-            getrlimit(resource).current.map(|limit| limit.saturating_sub(own(name) + WORKER_BYTES))
-        };
         let free = [
-            left(Resource::As, "VmSize:"),
-            left(Resource::Data, "VmData:"),
+            free_in_resource_limits(root).map(|free| free.saturating_sub(WORKER_BYTES)),
             field(&machine, "MemAvailable:").map(|kibibytes| kibibytes << 10),
             text(root, "proc/self/cgroup")
                 .lines()
@@ -82,6 +83,33 @@ impl Memory {
     pub(crate) fn free(self) -> u64 {
         self.free
     }
+}
+
+/// Starts a thread that encodes or decodes a state. `spawn` gets the size of its stack.
+///
+/// The stack must suffice for the most deeply nested state that can be read back. A resource limit
+/// counts all of it, and may leave room only for a stack that suffices for usual states.
+pub(super) fn with_state_stack<T>(spawn: impl Fn(usize) -> io::Result<T>) -> io::Result<T> {
+    // Two threads must not count on the same room.
+    static STARTING: Mutex<()> = Mutex::new(());
+    let _turn = lock(&STARTING);
+    // After a stack that only just fits, the next allocation would end the process.
+    let needed = STATE_STACK_BYTES as u64 + HEAP_RESERVE_BYTES;
+    let has_room = free_in_resource_limits(Path::new("/")).is_none_or(|free| free >= needed);
+    if has_room && let Ok(thread) = spawn(STATE_STACK_BYTES) {
+        return Ok(thread);
+    }
+    spawn(STATE_STACK_BYTES / 16)
+}
+
+/// Returns what the limits of `ulimit` leave. Without any, it reads no file.
+fn free_in_resource_limits(root: &Path) -> Option<u64> {
+    let free = |(resource, name): (Resource, &str)| {
+        let limit = getrlimit(resource).current?;
+        let used_kibibytes = field(&text(root, "proc/self/status"), name).unwrap_or(0);
+        Some(limit.saturating_sub(used_kibibytes << 10))
+    };
+    [(Resource::As, "VmSize:"), (Resource::Data, "VmData:")].into_iter().filter_map(free).min()
 }
 
 /// Returns what the cgroup in a line of `/proc/self/cgroup` and those above it leave.

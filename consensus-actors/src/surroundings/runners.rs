@@ -12,8 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Job, Workers, workers::start_spare_thread};
-use crate::base::{abort::AbortOnPanic, runtime::with_state_stack, sync::lock};
+use super::{Job, Workers, memory::with_state_stack, workers::start_spare_thread};
+use crate::base::{abort::AbortOnPanic, sync::lock};
 
 /// After a job has waited this long, one more thread runs jobs.
 const WAIT_MAX: Duration = Duration::from_millis(1);

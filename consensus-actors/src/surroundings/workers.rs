@@ -7,8 +7,8 @@ use std::{
     thread,
 };
 
-use super::Job;
-use crate::base::{abort::AbortOnPanic, runtime::with_state_stack, sync::lock};
+use super::{Job, memory::with_state_stack};
+use crate::base::{abort::AbortOnPanic, sync::lock};
 
 /// Runs slow work on another thread.
 pub(crate) type Workers = Arc<dyn Fn(Job) + Send + Sync>;
