@@ -72,7 +72,7 @@ class Memory(Case):
         (node,) = start(self.cluster(1, program="large"))
         node.call("fill", "shelf", count=3000, **{"from": 0})
         # The large stack of a worker has 64 MiB, and so only just fits.
-        limit = idle_data_bytes(node) + (64 << 20) + (512 << 10)
+        limit = idle_data_bytes(node) + (64 << 20) + (256 << 10)
         resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
         node.cli("backup", "save", "backup")
         self.assertEqual(node.query("count", "shelf"), 3000)
