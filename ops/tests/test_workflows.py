@@ -128,7 +128,13 @@ class Workflows(BrowserCase):
         deploy("first")
         self.assertEqual(json.loads(node.cli("workflow", "wait", "shipments", MARKUP)), MARKUP)
 
+        # A view that is opened while the node has no actors yet must appear once it has them.
+        while_starting = node.get("/v1/overview") | {"actors": [], "cluster": "starting"}
+        page.route("**/v1/overview*", lambda route: route.fulfill(json=while_starting))
+        expect(page.get_by_role("banner")).to_contain_text("starting")
         page.goto(f"http://{node.http}/console#/actors/shipments/runs?key=other")
+        expect(page.get_by_text("hosts no actor shipments")).to_be_visible()
+        page.unroute_all(behavior="wait")
         page.get_by_role("button", name="Cancel run").click()
         page.get_by_role("dialog").get_by_role("button", name="Cancel run").click()
         self.assertEqual(node.cli("workflow", "wait", "shipments", "other", code=1), "cancelled\n")

@@ -34,6 +34,8 @@ let shownFor = "";
 /** Returns the first segment of the URL's fragment, which names the view. */
 const section = () => location.hash.split(/[/?]/)[1] || "cluster";
 
+const roleAndActors = () => [cluster.role, ...cluster.actors.map((actor) => actor.name)].join();
+
 function signOut() {
   token.set("");
   location.reload();
@@ -62,6 +64,7 @@ function showHeader() {
 
 /** Ends the open view, and opens the one that the URL names. */
 function showView() {
+  shownFor = roleAndActors();
   view.abort();
   view = new AbortController();
   focus.group = "";
@@ -134,14 +137,12 @@ async function updatePage() {
   }
   update(banner);
 
-  const roleAndActors = [cluster.role, ...cluster.actors.map((actor) => actor.name)].join();
   // A node that has just restarted has no actors yet.
   const hasRestarted = shownFor && cluster.actors.length === 0;
-  if (roleAndActors === shownFor || hasRestarted) {
+  if (roleAndActors() === shownFor || hasRestarted) {
     showHeader();
     return;
   }
-  shownFor = roleAndActors;
   showView();
 }
 
