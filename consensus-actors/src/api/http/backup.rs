@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// How many pieces of up to about 1 MiB wait for the caller.
-const PIECES_MAX: usize = 8;
+const PIECES_MAX: usize = 2;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

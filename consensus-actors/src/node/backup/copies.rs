@@ -183,9 +183,8 @@ impl Encoded {
         Ok(Self { reader, length, unread: length, _scratch: scratch })
     }
 
-    /// Returns the next piece, and the rest unless this piece is the last one.
-    fn read(mut self, piece_bytes: usize) -> io::Result<(Piece, Option<Self>)> {
-        let mut bytes = vec![0; self.unread.min(piece_bytes as u64) as usize];
+    /// Fills `bytes` with the next piece. Returns that, and the rest unless it is the last one.
+    fn read(mut self, mut bytes: Vec<u8>) -> io::Result<(Piece, Option<Self>)> {
         self.reader.read_exact(&mut bytes)?;
         self.unread -= bytes.len() as u64;
         let piece = (self.length, bytes.into());
@@ -230,8 +229,10 @@ impl LocalCopy {
             Some(Stage::Written(encoded)) => *encoded,
             None => return Err(io::Error::other("the copy has no more pieces")),
         };
-        let piece_bytes = self.piece_bytes;
-        let (piece, rest) = self.platform.unblock(move || encoded.read(piece_bytes)).await?;
+        // Each piece is read on another thread. If those allocated the pieces, the heap of each
+        // would grow to hold all that wait for a slow caller.
+        let buffer = vec![0; encoded.unread.min(self.piece_bytes as u64) as usize];
+        let (piece, rest) = self.platform.unblock(move || encoded.read(buffer)).await?;
         self.stage = rest.map(Box::new).map(Stage::Written);
         Ok(piece)
     }
