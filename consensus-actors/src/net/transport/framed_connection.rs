@@ -42,6 +42,9 @@ pub(crate) struct FramedConnection {
     last_received: Instant,
     /// When writing the last frame began.
     write_started: Instant,
+    /// Whether the socket had no room at the last write.
+    is_socket_full: bool,
+    has_progress: bool,
 }
 
 /// An event of a connection.
@@ -68,6 +71,8 @@ impl FramedConnection {
             written: 0,
             last_received: now,
             write_started: now,
+            is_socket_full: false,
+            has_progress: false,
         }
     }
 
@@ -84,6 +89,12 @@ impl FramedConnection {
     /// Returns when writing the last frame began.
     pub(crate) fn write_started(&self) -> Instant {
         self.write_started
+    }
+
+    /// Returns whether the other end has sent any bytes since the last call, or has made room in a
+    /// full socket. Other writes prove nothing, since the socket also buffers them if that end hangs.
+    pub(crate) fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progress)
     }
 
     /// Starts to write a frame, whose body `fill` appends.
@@ -114,7 +125,10 @@ impl FramedConnection {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.outgoing.get(self.written..).filter(|rest| !rest.is_empty()) {
-            let written = ready!(Pin::new(&mut self.stream.write).poll_write(cx, rest))?;
+            let attempt = Pin::new(&mut self.stream.write).poll_write(cx, rest);
+            self.has_progress |= self.is_socket_full && attempt.is_ready();
+            self.is_socket_full = attempt.is_pending();
+            let written = ready!(attempt)?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -130,7 +144,7 @@ impl FramedConnection {
     /// Reads the next frame. Returns `None` if the connection has ended.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Bytes>>> {
         loop {
-            let Self { stream, header, body, bytes_max, .. } = self;
+            let Self { stream, header, body, bytes_max, has_progress, .. } = self;
             let (buffer, wanted) = match body {
                 None => (&mut *header, HEADER_BYTES),
                 Some((announced, body)) => (body, announced.length),
@@ -146,6 +160,7 @@ impl FramedConnection {
                     let cut = || Err(io::ErrorKind::UnexpectedEof.into());
                     return Poll::Ready(if between { Ok(None) } else { cut() });
                 }
+                *has_progress = true;
             }
             match body.take() {
                 None => {

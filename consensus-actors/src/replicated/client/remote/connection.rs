@@ -139,8 +139,11 @@ impl Connection {
     /// Asks for a probe once the node has been silent for `silence_max`, and fails if it then stays
     /// silent. The time also runs if the probe cannot be written, since a node that hangs stops reading.
     pub(super) fn check_silence(&mut self, silence_max: Duration) -> Result<(), ConnectError> {
-        let State::Up(framed, _) = &self.state else { return Ok(()) };
+        let State::Up(framed, _) = &mut self.state else { return Ok(()) };
+        let has_progress = framed.take_progress();
         match self.suspected_at {
+            // On a slow link, the probe or its answer may wait behind a large frame.
+            Some(_) if has_progress => self.suspected_at = Some(Instant::now()),
             Some(since) if since.elapsed() > PROBE_TIMEOUT => {
                 return Err(ConnectError::unreachable(&io::ErrorKind::TimedOut.into()));
             }
@@ -218,5 +221,101 @@ impl ConnectError {
 impl From<DecodeError> for ConnectError {
     fn from(error: DecodeError) -> Self {
         Self::unreachable(&io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::NodeId;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split},
+        time::sleep,
+    };
+
+    use super::*;
+    use crate::surroundings::network;
+
+    const TICK: Duration = Duration::from_millis(100);
+
+    /// A link carries this much in each tick, so a large frame takes ten seconds.
+    const SOCKET_BYTES: usize = 10_000;
+    const LARGE_BYTES: usize = 100 * SOCKET_BYTES;
+
+    fn framed(socket: DuplexStream) -> FramedConnection {
+        let (read, write) = split(socket);
+        FramedConnection::new(network::Connection::new(read, write).into(), LARGE_BYTES)
+    }
+
+    fn client_on(socket: DuplexStream) -> Connection {
+        let host = Host {
+            cluster: "test".to_owned(),
+            node: NodeId::new(1).unwrap(),
+            is_eventual: false,
+            family_size: 0,
+            key_lifetime: None,
+        };
+        Connection::established(framed(socket), host)
+    }
+
+    /// Returns the two ends of a slow link that carries bytes from the first to the second.
+    fn slow_link() -> (DuplexStream, DuplexStream) {
+        let (sender, mut input) = duplex(SOCKET_BYTES);
+        let (mut output, receiver) = duplex(2 * LARGE_BYTES);
+        tokio::spawn(async move {
+            let mut buffer = vec![0; SOCKET_BYTES];
+            while let Ok(length @ 1..) = input.read(&mut buffer).await {
+                output.write_all(&buffer[..length]).await.ok();
+                sleep(TICK).await;
+            }
+        });
+        (sender, receiver)
+    }
+
+    /// Returns `None` if the client gives the node up before the next event.
+    async fn next_event(client: &mut Connection) -> Option<Event> {
+        loop {
+            client.check_silence(PROBE_AFTER).ok()?;
+            if let Ok(event) = timeout(TICK, client.next()).await {
+                return Some(event);
+            }
+        }
+    }
+
+    // Goal: a node is not given up while a large request is on its way to it.
+    #[tokio::test(start_paused = true)]
+    async fn slow_request_is_written() {
+        let (socket, _node) = slow_link();
+        let mut client = client_on(socket);
+        client.writable().unwrap().write_frame(|body| body.resize(LARGE_BYTES, 0));
+        assert!(matches!(next_event(&mut client).await, Some(Event::Written)));
+    }
+
+    // Goal: a node is not given up while its large answer arrives.
+    #[tokio::test(start_paused = true)]
+    async fn slow_answer_is_received() {
+        let (of_node, socket) = slow_link();
+        let mut client = client_on(socket);
+        let mut node = framed(of_node);
+        node.write_frame(|body| body.resize(LARGE_BYTES, 0));
+        tokio::spawn(async move { node.next(false).await });
+        assert!(matches!(next_event(&mut client).await, Some(Event::Received(_))));
+    }
+
+    // Goal: a node that reads nothing is given up in time, whether or not the requests fill the socket.
+    #[tokio::test(start_paused = true)]
+    async fn frozen_node_is_given_up() {
+        for request_bytes in [100, LARGE_BYTES] {
+            let (socket, _node) = duplex(SOCKET_BYTES);
+            let mut client = client_on(socket);
+            let began = Instant::now();
+            loop {
+                client.writable().unwrap().write_frame(|body| body.resize(request_bytes, 0));
+                if next_event(&mut client).await.is_none() {
+                    break;
+                }
+                sleep(TICK).await;
+            }
+            assert!(began.elapsed() <= PROBE_AFTER + PROBE_TIMEOUT + 3 * TICK);
+        }
     }
 }
