@@ -1,6 +1,6 @@
 //! What a transaction changes, and what its caller is told.
 
-use consensus_actors::{Code, Outcome, Protocol};
+use consensus_actors::{Code, Outcome, Protocol, transaction::CommitProtocol};
 
 use crate::transactions::bank::{Bank, BankError};
 
@@ -98,4 +98,18 @@ async fn impossible_transactions_are_explained() {
     let accounts = &bank.accounts[0];
     let timeout = accounts.transaction().call(accounts.at("a").deposit(1)).timeout("soon");
     assert_eq!(timeout.commit().await.unwrap_err().code(), Code::InvalidArgument);
+}
+
+// Goal: a loop of transactions that are refused without a wait lets other tasks of its thread run.
+#[tokio::test]
+async fn refused_transactions_do_not_block_their_thread() {
+    let bank = Bank::open(1).await;
+    let accounts = &bank.accounts[0];
+    let other_task = tokio::spawn(async {});
+    for _ in 0..1_000 {
+        // This protocol takes no calls of groups.
+        let deposit = accounts.transaction().protocol(CommitProtocol::PaxosCommit);
+        deposit.call(accounts.at("alice").deposit(1)).commit().await.unwrap_err();
+    }
+    assert!(other_task.is_finished());
 }
