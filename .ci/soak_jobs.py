@@ -15,9 +15,10 @@ NEXTEST = "cargo nextest run --profile soak"
 BUILT_TESTS = f"EXAMPLES_ARE_BUILT=1 {NEXTEST} {os.environ['EVERYTHING']}"
 
 # These searches compute for so long that an optimized build pays.
-WHOLE_NODES = f"{NEXTEST} --release -p consensus-actors --lib"
-AUCTION = f"{NEXTEST} --release -p examples --features simulation --example auction"
-EXHAUSTIVE = f"{NEXTEST} --release -p consensus-core --test exhaustive --test exhaustive_paxos --test atomic_commit"
+OPTIMIZED = f"{NEXTEST} --cargo-profile search"
+WHOLE_NODES = f"{OPTIMIZED} -p consensus-actors --lib --no-capture"
+SERVICES = f"{OPTIMIZED} -p examples --features simulation,workflows --example auction --example billing"
+EXHAUSTIVE = f"{OPTIMIZED} -p consensus-core --test exhaustive --test exhaustive_paxos --test atomic_commit"
 
 # The name, the number of seeds, and the arguments of `consensus sim --protocol`.
 SIMULATIONS = [
@@ -56,6 +57,9 @@ HUNTS = [
 # The tests named `soak_*` are divided among this many jobs.
 SLOW_TEST_JOBS = 8
 
+# The known bugs of whole nodes are divided among this many jobs.
+NODE_HUNT_JOBS = 24
+
 
 @dataclass(frozen=True)
 class Job:
@@ -91,9 +95,12 @@ SEARCHES = [
     Search("rows", "ROW_SEEDS", quick_tests("rows::"), seeds=100, seeds_per_job=100),
     Search("directory", "DIRECTORY_SEEDS", quick_tests("directory::"), seeds=10_000, seeds_per_job=2000),
     Search("regions", "REGION_SEEDS", quick_tests("regions_move_under"), seeds=10_000, seeds_per_job=1000),
+    Search("commit", "ATOMIC_COMMIT_SEEDS", quick_tests("is_atomic_and_ends"), seeds=100_000, seeds_per_job=100_000),
     # It takes 1,000 seeds to check that no fault or action is too rare.
     Search("nodes", "NODE_SEEDS", f"{WHOLE_NODES} whole_nodes_pass", seeds=5000, seeds_per_job=1000),
-    Search("auction", "CONSENSUS_SEEDS", f"{AUCTION} money_is_constant", seeds=1000, seeds_per_job=1000),
+    Search("auction", "CONSENSUS_SEEDS", f"{SERVICES} money_is_constant", seeds=1000, seeds_per_job=1000),
+    Search("refunds", "CONSENSUS_SEEDS", f"{SERVICES} refunds_match_the_books", seeds=200, seeds_per_job=200),
+    Search("subscriptions", "CONSENSUS_SEEDS", f"{SERVICES} year_of_subscriptions", seeds=10, seeds_per_job=10),
     Search("operators", "SEEDS", "ops/tests/run test_operators", seeds=200, seeds_per_job=10),
 ]
 
@@ -115,7 +122,8 @@ def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
 
     for part in range(1, SLOW_TEST_JOBS + 1):
         yield Job(f"slow-tests-{part}", f"{BUILT_TESTS} soak_ --partition slice:{part}/{SLOW_TEST_JOBS}")
-    yield Job("failovers", f"FAILOVER_SECONDS=60 {BUILT_TESTS} failover::")
+    yield Job("failovers", f"FAILOVER_SECONDS=60 {BUILT_TESTS} -E 'test(/^failover::/)'")
+    yield Job("bank", f"BANK_SECONDS=120 {BUILT_TESTS} money_survives_the_death_of_nodes")
     yield Job("replacements", "ops/tests/run test_replace")
     for topic in "alerts", "protocols", "sharding":
         yield Job(topic, f"ops/tests/run test_{topic}")
@@ -132,4 +140,6 @@ def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
         protocol = arguments.split()[0]
         yield Job(f"hunt-{protocol}", f"{simulator} --mutants {arguments}")
     yield Job("hunt-services", f"{BUILT_TESTS} planted_bugs::")
-    yield Job("hunt-nodes", f"{WHOLE_NODES} whole_nodes_show_known_bugs")
+    for part in range(1, NODE_HUNT_JOBS + 1):
+        share = f"NODE_BUG_SHARE={part}/{NODE_HUNT_JOBS}"
+        yield Job(f"hunt-nodes-{part:02}", f"{share} {WHOLE_NODES} whole_nodes_show_known_bugs")

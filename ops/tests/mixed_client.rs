@@ -2,7 +2,7 @@
 //! previous release of the framework.
 //!
 //! Its arguments are the addresses of the nodes, and `CLIENT_KEY` may name its key for PBFT. It adds
-//! each line of its input to three states, and then prints `done` or the error.
+//! each line of its input to three states, and then prints `done`, or the error after its code.
 
 use std::io::{self, Write};
 
@@ -29,7 +29,7 @@ async fn main() -> consensus_actors::Result {
         };
         match calls.await {
             Ok(()) => writeln!(io::stdout(), "done")?,
-            Err(error) => writeln!(io::stdout(), "{error}")?,
+            Err(error) => writeln!(io::stdout(), "{:?}: {error}", error.code())?,
         }
     }
     Ok(())

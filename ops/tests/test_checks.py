@@ -57,6 +57,11 @@ class Soak(Case):
         self.second_job.write_text("sleep 600")
         self.assertIn("has not ended within", run(".ci/soak", "--hours=0.0001", code=1))
 
+    def test_jobs_do_not_get_the_arguments_of_make(self):
+        Path("Makefile").write_text('soak:\n\t.ci/soak $(ARGS)\ninner:\n\ttest -z "$(ARGS)"\n')
+        self.second_job.write_text("make inner")
+        self.assertIn("1 passed, 0 failed", run("make", "soak", "ARGS=--only second"))
+
     def test_results_count_only_for_their_sources_and_seeds(self):
         run(".ci/soak")
         Path("soak.log").write_text("not a source")

@@ -11,13 +11,18 @@ from test_operators import Caller, Scene
 
 PREVIOUS = EXAMPLES / "previous"
 
+# The errors that the restart of a node explains. Any other error of a connected client fails the test.
+PASSING_ERRORS = ("Deadline:", "NoLeader:", "Unreachable:")
+
+# How the names of connected callers begin. The scene expects a reminder for each name that begins with "write".
+CONNECTED_PREFIX = "write-"
+
 
 class ConnectedCaller(Caller):
     """Makes its calls through a client from `connect`."""
 
     def __init__(self, scene, release):
-        # The scene expects a reminder for each name that begins with "write".
-        super().__init__(scene, f"write-{release.name}-")
+        super().__init__(scene, f"{CONNECTED_PREFIX}{release.name}-")
         environment = {"CLIENT_KEY": "keys/client-shop.key"} if scene.protocol == "pbft" else {}
         command = [release / "mixed_client", *(node.peer for node in scene.nodes)]
         client = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -27,7 +32,9 @@ class ConnectedCaller(Caller):
     def send(self, node, name):
         print(name, file=self.client.stdin, flush=True)
         answer = self.client.stdout.readline().strip()
-        return 200 if answer == "done" else 503, answer
+        if answer == "done":
+            return 200, answer
+        return 503 if answer.startswith(PASSING_ERRORS) else 400, answer
 
 
 class UpdatedScene(Scene):
@@ -57,6 +64,7 @@ class UpdatedScene(Scene):
         """Restarts a node as a deployment does. The others must serve meanwhile."""
         node.process.terminate()
         self.case.assertEqual(node.process.wait(60), 0)
+        # The process has ended, so this only closes its pipes.
         self.stop([node])
         self.await_progress()
         self.start([node])
@@ -101,7 +109,7 @@ class UpdatedScene(Scene):
         node = node or self.any()
         super().check(node)
         sent = sorted(name for caller in self.connected for name in caller.replies)
-        in_diary = [name for name in node.query("names", "diary") if name.startswith("write-")]
+        in_diary = [name for name in node.query("names", "diary") if name.startswith(CONNECTED_PREFIX)]
         self.case.assertEqual(sorted(in_diary), sent)
         self.case.assertEqual(sorted(node.query("names", "bank/keys/remote")), sent)
         eventually(lambda: self.show(node, "carts/keys/remote")[0] == sent)

@@ -2,7 +2,7 @@
 //!
 //! * `paxos_commit.rs` and `three_phase.rs` have a test for each rule, most with a single role.
 //! * `schedules.rs` runs the same schedule of faults with several protocols.
-//! * `random.rs` runs clusters with random faults. `ATOMIC_COMMIT_SEEDS=10000` sets the number of
+//! * `random.rs` runs clusters with random faults. `ATOMIC_COMMIT_SEEDS=0..10000` chooses the
 //!   runs for each protocol.
 //! * `orders.rs` visits all states that a small cluster can reach.
 //! * `hosting.rs` uses the roles as other hosts do.
@@ -21,5 +21,7 @@ mod protocol;
 mod random;
 mod schedules;
 mod search;
+#[path = "../it/seeds.rs"]
+mod seeds;
 mod three_phase;
 mod transactions;

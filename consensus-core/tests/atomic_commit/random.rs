@@ -1,7 +1,7 @@
 //! Clusters with random faults: messages are lost, repeated, late and reordered, links are cut, and
 //! nodes crash between any two effects. Everything depends on the seed.
 
-use std::{env, ops::Range, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use consensus_core::{
     Input, NodeId,
@@ -11,6 +11,7 @@ use consensus_core::{
 use crate::{
     cluster::{Cluster, TICK},
     protocol::{Protocol, Setup, TIMEOUT, id},
+    seeds::chosen_seeds,
 };
 
 /// The maximum number of periods with random events, and of the events in each.
@@ -204,15 +205,8 @@ fn fault<P: Protocol>(cluster: &mut Cluster<P>, random: &mut Random, nodes: &[No
     }
 }
 
-/// Returns the seeds of a test: `ATOMIC_COMMIT_SEEDS` if it is set, else a few thousand.
-#[expect(clippy::disallowed_methods, reason = "it is a setting of the tests")]
-fn seeds() -> Range<u64> {
-    let count = env::var("ATOMIC_COMMIT_SEEDS").ok().map(|count| count.parse());
-    0..count.map_or(3_000, |count| count.expect("ATOMIC_COMMIT_SEEDS is a number"))
-}
-
 fn run_all<P: Simulated>() {
-    for seed in seeds() {
+    for seed in chosen_seeds("ATOMIC_COMMIT_SEEDS", 0..3_000) {
         let _shown = ShownIfFailed(seed);
         run::<P>(seed);
     }

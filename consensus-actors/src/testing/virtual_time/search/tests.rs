@@ -59,6 +59,20 @@ fn chosen_bug() -> Option<KnownBug> {
     Some(bug.expect("NODE_BUG names a known bug"))
 }
 
+/// Returns the bug of `NODE_BUG`, the share of all bugs that `NODE_BUG_SHARE` names, or else all.
+/// The share `2/8` has every eighth bug, beginning with the second.
+fn bugs_to_hunt() -> Vec<KnownBug> {
+    if let Some(bug) = chosen_bug() {
+        return vec![bug];
+    }
+    let Ok(share) = env::var("NODE_BUG_SHARE") else { return known_bugs::all().collect() };
+    let advice = "NODE_BUG_SHARE is a share such as 2/8";
+    let (number, shares) = share.split_once('/').expect(advice);
+    let [number, shares] = [number, shares].map(|text| text.parse::<usize>().expect(advice));
+    assert!((1..=shares).contains(&number), "{advice}");
+    known_bugs::all().skip(number - 1).step_by(shares).collect()
+}
+
 /// Returns the level that `NODE_LOG` names.
 pub(super) fn chosen_level() -> Option<Level> {
     Some(env::var("NODE_LOG").ok()?.parse().expect("a level of the log"))
@@ -107,7 +121,7 @@ fn run_seeds(
 
 fn command_to_repeat(seed: u64) -> String {
     format!(
-        "NODE_SEEDS={seed} cargo test --release -p consensus-actors --lib whole_nodes_pass -- --nocapture"
+        "NODE_SEEDS={seed} cargo test --profile search -p consensus-actors --lib whole_nodes_pass -- --nocapture"
     )
 }
 
@@ -235,9 +249,9 @@ fn check_seeds(seeds: Range<u64>) {
 // chooses one bug, and `NODE_SEEDS` the first seed.
 #[test]
 fn whole_nodes_show_known_bugs() {
-    let chosen = chosen_bug();
+    let mut failures = Vec::new();
     let first_seed = chosen_seeds().map_or(0, |seeds| seeds.start);
-    for bug in known_bugs::all().filter(|bug| chosen.is_none_or(|chosen| chosen == *bug)) {
+    for bug in bugs_to_hunt() {
         let name = known_bugs::name_of(bug);
         let mut really_failing = None;
         let mut runs = 0;
@@ -258,9 +272,13 @@ fn whole_nodes_show_known_bugs() {
             }
             !is_found
         });
-        assert_eq!(really_failing, None, "this seed fails without {name} too");
-        assert!(is_found, "{name} does not show in {runs} runs");
+        if let Some(seed) = really_failing {
+            failures.push(format!("seed {seed} fails without {name} too"));
+        } else if !is_found {
+            failures.push(format!("{name} does not show in {runs} runs"));
+        }
     }
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 // Goal: a seed determines a run to the last byte in the network, on the disks and in the logs.
