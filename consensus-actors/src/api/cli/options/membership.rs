@@ -77,15 +77,15 @@ pub(in crate::api::cli) struct AcceptLoss {
 /// The common options of all membership changes.
 #[derive(Debug, Args)]
 pub(in crate::api::cli) struct Changing {
-    /// Changes the membership of this group only.
+    /// Changes the membership of this group only. A node cannot leave only one of its groups.
     #[arg(long, value_name = "GROUP")]
     pub(in crate::api::cli) group: Option<String>,
     /// Makes the change without asking for confirmation.
     #[arg(long)]
     pub(in crate::api::cli) yes: bool,
     /// How long to wait for the change to finish. After that, the change continues in the
-    /// background. If regions are still moving off the node, run this subcommand again to complete
-    /// the change.
+    /// background. If a leaving node is still handing over regions or eventual data, run this
+    /// subcommand again to complete the change.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(in crate::api::cli) wait: Duration,
     #[command(flatten)]
