@@ -10,6 +10,7 @@ pub use crate::{
     base::{
         gate::{Demand, Ending, Gate, Permit, Turn},
         invariant::{Checked, Violation, assert_holds, require},
+        panics::panic_message,
     },
     protocols::{
         eventual::{

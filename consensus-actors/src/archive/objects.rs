@@ -6,8 +6,10 @@ use age::{Decryptor, Encryptor, Identity, Recipient};
 use sha2::{Digest, Sha256};
 
 use super::store::Store;
+#[cfg(test)]
+use super::wrong;
 use crate::{
-    base::known_bugs::ArchiveBug,
+    base::known_bugs::mutant,
     node::seed::{
         format::{Part, Reader},
         write_all_parts,
@@ -128,9 +130,7 @@ impl Archive {
 
 /// The hash ends with the length, so that a listing shows whether an object was cut short.
 fn hash_of(stored: &[u8]) -> String {
-    if ArchiveBug::ObjectOverwritten.is_back() {
-        return super::wrong::constant_hash();
-    }
+    mutant! { if let Some(hash) = wrong::constant_hash() { return hash } }
     format!("{}-{}", hex::encode(Sha256::digest(stored)), stored.len())
 }
 

@@ -254,8 +254,9 @@ impl Assembly {
 
     fn check_complete(&self, header: &Header) -> io::Result<()> {
         for Assembled { info, state_bytes_read, index_at_cut } in self.groups.values() {
-            let is_at_cut = info.index == *index_at_cut || ArchiveBug::ReplayPassesPoint.is_back();
-            if info.bytes != *state_bytes_read || !is_at_cut {
+            let is_beyond_cut =
+                info.index > *index_at_cut && !ArchiveBug::ReplayPassesPoint.is_back();
+            if info.bytes != *state_bytes_read || info.index < *index_at_cut || is_beyond_cut {
                 return Err(incomplete(&format!("the group {:?}", info.group)));
             }
         }

@@ -19,13 +19,6 @@ impl Drop for AbortOnPanic {
     }
 }
 
-/// Returns the message of a caught panic.
-pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    let literal = panic.downcast_ref::<&str>().copied();
-    formatted.or(literal).unwrap_or("a panic without a message")
-}
-
 #[cfg(not(feature = "simulation"))]
 fn try_to_contain() -> bool {
     false

@@ -10,12 +10,27 @@ use std::cell::Cell;
 #[cfg(test)]
 use consensus_core::mutants::NodeMutant;
 
+/// Compiles a statement that calls a function in `wrong.rs`.
+#[cfg(test)]
+macro_rules! mutant {
+    ($($statement:tt)*) => { $($statement)*; };
+}
+
+/// Drops the statement, since only this crate's tests put bugs back.
+#[cfg(not(test))]
+macro_rules! mutant {
+    ($($statement:tt)*) => {};
+}
+pub(crate) use mutant;
+
 /// A bug that can be put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KnownBug {
     /// A group that `recover` has lost counts its numbers from zero again.
+    #[cfg(test)]
     LostGroupBeginsAtZero,
     /// `recover` ignores what the directory knows of splits and merges.
+    #[cfg(test)]
     RecoverIgnoresDirectory,
     /// Changes of the map of regions are sent in one command, however long it is.
     MapChangesUnsplit,
@@ -82,10 +97,13 @@ pub(crate) enum KnownBug {
     /// A service is prepared before a key with a scope is checked.
     ServiceRunsForRepeat,
     /// A checkpoint is reported to the protocol before it is committed.
+    #[cfg(test)]
     CheckpointReportedEarly,
     /// A row that changes during a commit counts as written.
+    #[cfg(test)]
     ChangeDuringCommitLost,
     /// A range includes a row that is deleted in a newer layer.
+    #[cfg(test)]
     DeletedRowListed,
     /// A change of a row does not reach the cache.
     CacheKeepsOldRow,
@@ -96,6 +114,7 @@ pub(crate) enum KnownBug {
     #[cfg(feature = "disk")]
     ExportIncludesSpill,
     /// A snapshot is removed although the file of rows has not reached it.
+    #[cfg(test)]
     SnapshotRemovedEarly,
     /// The result of a job is used although the replica was lost or replaced meanwhile.
     LateJobCounts,
@@ -129,6 +148,7 @@ pub(crate) enum KnownBug {
     /// A node is ready while it rebuilds its indexes after an `upcast`.
     ReadyBeforeReindexing,
     /// A scan of many regions reads this node's replicas without asking their leaders.
+    #[cfg(test)]
     PartsConfirmThemselves,
     /// A peer is accepted with a key that was rotated.
     RetiredKeyConnects,
@@ -187,6 +207,7 @@ pub(crate) enum KnownBug {
     /// Without a group under PBFT, one approval is enough for a change of members.
     OneApprovalSuffices,
     /// A change of members must be the first one that `public.json` lists, even if it is abandoned.
+    #[cfg(test)]
     AbandonedEpochBlocks,
     /// An owner can take back the approval of a quorum.
     ApprovalTakenBack,
@@ -275,10 +296,12 @@ pub(crate) enum KnownBug {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WorkflowBug {
     /// A run starts its next step before the result of the last one is committed.
+    #[cfg(test)]
     StepStartsBeforeCommit,
     /// The outcome of an outdated attempt is recorded for whatever the run does now.
     OutdatedReportCounts,
     /// Each attempt at a step has another idempotency key.
+    #[cfg(test)]
     StepKeyChanges,
     /// After a restart, a run uses the idempotency keys of its earlier steps again.
     StepKeyIgnoresRestarts,
@@ -293,12 +316,14 @@ pub(crate) enum WorkflowBug {
     /// A signal is dropped unless its run waits for it.
     EarlySignalLost,
     /// A signal to a run that has ended aborts its transaction.
+    #[cfg(test)]
     LateSignalRefused,
     /// A cancellation does not wait for the outcome of the running step.
     CancelInterruptsStep,
     /// A second `start` begins a run again.
     SecondStartReplacesRun,
     /// Steps of all names count towards one limit of concurrency.
+    #[cfg(test)]
     StepsShareOneSink,
     /// Unfinished runs are not held after a restore.
     RestoredRunGoesOn,

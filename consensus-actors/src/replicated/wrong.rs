@@ -6,11 +6,12 @@ use consensus_core::{ReadLevel, client::Ask};
 
 use crate::base::known_bugs::KnownBug;
 
-/// Does nothing unless the bug is put back.
-pub(super) fn maybe_accept_stale_answer(ask: &mut Ask) {
+/// Changes nothing unless the bug is put back.
+pub(super) fn accepts_stale_answer(mut ask: Ask) -> Ask {
     if KnownBug::PartsConfirmThemselves.is_back()
-        && let Ask::Query { level, .. } = ask
+        && let Ask::Query { level, .. } = &mut ask
     {
         *level = ReadLevel::Stale { max_lag: Duration::from_secs(60) };
     }
+    ask
 }

@@ -18,15 +18,21 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 use twox_hash::XxHash3_64;
 
+#[cfg(test)]
+use super::wrong;
 use super::{
     commands::Report,
     history::{Finish, HistoryId, Outcome, Task},
     limits::shortened,
     threads::Pulse,
-    wrong,
 };
 use crate::{
-    base::{arguments::RawArgument, duration::bounded, error::Result, known_bugs::WorkflowBug},
+    base::{
+        arguments::RawArgument,
+        duration::bounded,
+        error::Result,
+        known_bugs::{WorkflowBug, mutant},
+    },
     group::calls::{pending_call::CallSink, source::Source},
     surroundings::Surroundings,
 };
@@ -98,7 +104,7 @@ impl Assignment {
             hash.update(restarts.to_le_bytes());
         }
         hash.update((occurrence as u64).to_le_bytes());
-        wrong::maybe_add_time_to_key(&mut hash, self.sent_at);
+        mutant! { wrong::adds_time_to_key(&mut hash, self.sent_at) }
         hex::encode(&hash.finalize()[..16])
     }
 }
@@ -128,7 +134,7 @@ impl StepCx {
 pub(super) enum Setback {
     /// Another attempt may succeed.
     Passing(String),
-    /// Another attempt does no harm, but succeeds only once somebody has removed the cause.
+    /// Another attempt does no harm, but succeeds only once the cause is removed.
     Lasting(String),
     /// Another attempt would only repeat the operation's effect.
     Final(String),
@@ -241,6 +247,6 @@ async fn run_code(
 }
 
 pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
-    let text = crate::base::abort::panic_message(panic);
+    let text = consensus_core::internal::panic_message(panic);
     format!("the code has panicked, so deploy a corrected release: {text}")
 }

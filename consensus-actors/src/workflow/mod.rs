@@ -63,6 +63,7 @@ mod executor;
 mod flow;
 mod replay;
 mod step;
+#[cfg(test)]
 mod wrong;
 
 // The callers' side.

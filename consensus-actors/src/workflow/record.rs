@@ -10,6 +10,8 @@ use consensus_core::{WallTime, internal::Arrival, is_default};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+#[cfg(test)]
+use super::wrong;
 use super::{
     commands::{Command, Next, Receipt, Refusal, Reply, Report},
     history::{
@@ -20,9 +22,8 @@ use super::{
         CONCURRENT_STEPS_MAX, HISTORY_BYTES_MAX, INTERRUPTIONS_MAX, NAME_BYTES_MAX,
         REPEATED_WORK_AGE_MAX, SIGNAL_BYTES_MAX, SIGNALS_MAX, SUPPLIED_BYTES_MAX, VALUE_BYTES_MAX,
     },
-    wrong,
 };
-use crate::base::known_bugs::WorkflowBug;
+use crate::base::known_bugs::{WorkflowBug, mutant};
 
 /// The name of the sink that only replays the function.
 pub(super) const REPLAY_SINK: &str = "(replay)";
@@ -79,6 +80,7 @@ pub(super) struct End {
 
 /// Applies a command to the run of a key, which may have none.
 pub(super) fn apply(run: &mut Option<Box<Record>>, command: Command, cx: &mut dyn RunCx) -> Reply {
+    mutant! { wrong::refuses_late_signal(run.as_deref(), &command)? }
     match (run.as_deref_mut(), command) {
         (_, Command::Start { input, origin }) => on_start(run, input, origin, cx),
         (Some(record), command) if record.end.is_none() => record.step(command, cx),
@@ -88,9 +90,6 @@ pub(super) fn apply(run: &mut Option<Box<Record>>, command: Command, cx: &mut dy
             Ok(Receipt::Accepted)
         }
         (_, Command::MarkCommitted { .. }) => refuse_late_transaction(),
-        (_, Command::Signal { .. }) if WorkflowBug::LateSignalRefused.is_back() => {
-            wrong::refuse_signal()
-        }
         // A refusal would abort the transaction around a late signal, such as a customer's payment.
         (_, _) => Ok(Receipt::Ignored),
     }
@@ -453,10 +452,10 @@ impl Record {
                 continue;
             }
             let sink = match task.position {
-                Some(_) if WorkflowBug::StepsShareOneSink.is_back() => wrong::SHARED_SINK,
                 Some(position) => &self.history.entries[position].operation.name,
                 None => REPLAY_SINK,
             };
+            mutant! { let sink = wrong::shared_sink(task.position).unwrap_or(sink) }
             let ticket = cx.draw_number();
             cx.send_ticket(sink, ticket);
             task.stage = Stage::Sent(ticket);

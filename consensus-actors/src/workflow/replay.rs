@@ -15,15 +15,19 @@ use std::{
 
 use consensus_core::WallTime;
 
+#[cfg(test)]
+use super::wrong;
 use super::{
     attempt::{Action, Assignment, describe_panic},
     commands::{Next, Report},
     history::{Deadline, Finish, History, Kind, Operation, Outcome, Planned},
     limits::{HISTORY_BYTES_MAX, NAME_BYTES_MAX, OPERATIONS_MAX},
-    wrong,
 };
 use crate::{
-    base::{known_bugs::WorkflowBug, runtime::LocalFuture},
+    base::{
+        known_bugs::{WorkflowBug, mutant},
+        runtime::LocalFuture,
+    },
     group::calls::source::{ForbiddenCall, forbid_calls},
 };
 
@@ -120,7 +124,7 @@ impl Replay {
         }
         let positions = self.position..self.position + requests.len();
         if !requests.is_empty() && self.position == self.history.entries.len() {
-            wrong::maybe_start_unplanned_step(self, self.position, &mut requests[0]).await;
+            mutant! { wrong::starts_unplanned_step(self, self.position, &mut requests[0]).await }
             return Err(self.plan(&requests).map_or_else(Halt::Fault, Halt::Reached));
         }
         for (position, request) in positions.clone().zip(&requests) {

@@ -84,7 +84,7 @@ pub struct Description {
     pub output: Value,
     /// How often it has restarted.
     pub restarts: u64,
-    /// Whether somebody has asked to cancel it.
+    /// Whether its cancellation was requested.
     pub is_cancel_requested: bool,
     /// The operations that have ended since its start or last restart.
     pub history: Vec<FinishedOperation>,

@@ -1,29 +1,36 @@
 //! The deliberately wrong code of the known bugs in workflows.
+//! No function changes anything unless its bug is put back.
 
 use consensus_core::WallTime;
 use sha2::{Digest, Sha256};
 
 use super::{
-    commands::{Refusal, Reply},
+    commands::{Command, Refusal},
+    record::Record,
     replay::{Replay, Request},
 };
 use crate::base::known_bugs::WorkflowBug;
 
-pub(super) const SHARED_SINK: &str = "step";
-
-pub(super) fn refuse_signal() -> Reply {
-    Err(Refusal::WrongPosition)
+pub(super) fn shared_sink(position: Option<usize>) -> Option<&'static str> {
+    (WorkflowBug::StepsShareOneSink.is_back() && position.is_some()).then_some("step")
 }
 
-/// Does nothing unless the bug is put back.
-pub(super) fn maybe_add_time_to_key(hash: &mut Sha256, sent_at: WallTime) {
+pub(super) fn refuses_late_signal(run: Option<&Record>, command: &Command) -> Result<(), Refusal> {
+    let is_late = run.is_none_or(|record| record.end.is_some());
+    let is_signal = matches!(command, Command::Signal { .. });
+    if WorkflowBug::LateSignalRefused.is_back() && is_late && is_signal {
+        return Err(Refusal::WrongPosition);
+    }
+    Ok(())
+}
+
+pub(super) fn adds_time_to_key(hash: &mut Sha256, sent_at: WallTime) {
     if WorkflowBug::StepKeyChanges.is_back() {
         hash.update(sent_at.0.to_le_bytes());
     }
 }
 
-/// Does nothing unless the bug is put back.
-pub(super) async fn maybe_start_unplanned_step(
+pub(super) async fn starts_unplanned_step(
     replay: &Replay,
     position: usize,
     request: &mut Request<'_>,

@@ -10,6 +10,7 @@ pub(crate) mod interface;
 pub(crate) mod invariant;
 pub mod msgpack;
 pub(crate) mod node_mutant;
+pub(crate) mod panics;
 pub(crate) mod patience;
 pub mod phi_accrual;
 #[doc(hidden)]

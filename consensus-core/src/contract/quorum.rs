@@ -70,12 +70,14 @@ impl<'a> Quorum<'a> {
     }
 
     /// Ignores the old half of a joint configuration, as a known bug does.
+    #[cfg(feature = "mutants")]
     pub(crate) fn new_half(self) -> Self {
         let [voters, _] = self.halves;
         Self { halves: [voters, voters], ..self }
     }
 
     /// Accepts `short_by` voters fewer than a majority, as a known bug does.
+    #[cfg(feature = "mutants")]
     pub(crate) fn short_by(self, short_by: usize) -> Self {
         Self { short_by, ..self }
     }

@@ -50,7 +50,7 @@ impl Past {
 
     /// Moves the session on to the token `answered`, of a call that had the token `sent_with`.
     fn advance(&self, sent_with: Option<&Arc<SessionToken>>, answered: Option<Arc<SessionToken>>) {
-        // Without a token, nobody knows what the call has seen. This one makes queries linearizable.
+        // Without a token, the call may have seen anything. This one makes queries linearizable.
         let answered = answered.unwrap_or_else(|| Arc::new(SessionToken::of_several_logs()));
         let mut token = lock(&self.token);
         let next = match (&*token, sent_with) {

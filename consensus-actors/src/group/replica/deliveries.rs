@@ -132,10 +132,16 @@ async fn complete(host: &ReplicaHandle, sender: &Sender, message: &Item, reply: 
     message.revision()
 }
 
+/// Returns how a group begins its refusal of a command. A sink may wrap that in any error of its
+/// own, so only this text shows that the sink waits for the outbox which it should drain.
+pub(super) fn describe_full_outbox(group: &str) -> String {
+    format!("the outbox of {group:?} is full")
+}
+
 fn describe_failure(group: &str, name: &str, error: &Error) -> FailingSink {
     let text = error.to_string();
     // After a call over HTTP, this is a part of the program's own error, with escaped quotes.
-    let refusal = format!("the outbox of {group:?} is full");
+    let refusal = describe_full_outbox(group);
     FailingSink {
         name: name.to_owned(),
         is_refused_by_sender: text.replace('\\', "").contains(&refusal),

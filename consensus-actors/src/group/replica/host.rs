@@ -26,7 +26,7 @@ use super::{
     Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
     change_notices::ChangeNotices,
-    deliveries::Failures,
+    deliveries::{Failures, describe_full_outbox},
     on_disk::OnDisk,
     slice::{LEADER_COMMANDS_MIN, Slice},
     snapshots::Snapshots,
@@ -670,9 +670,8 @@ impl ReplicaHost {
             None if matches!(result, Err(CallError::Busy { .. }))
                 && self.replica().is_outbox_full() =>
             {
-                let message = format!(
-                    "the outbox of {name:?} is full; see `outbox list`, and fix the recipients"
-                );
+                let refusal = describe_full_outbox(name);
+                let message = format!("{refusal}; see `outbox list`, and fix the recipients");
                 Err(Error::new(Code::Busy, message))
             }
             None => Answer::from_result(result, *group, name).map_err(|error| {

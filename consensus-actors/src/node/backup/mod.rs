@@ -20,4 +20,5 @@ pub(crate) mod restore;
 pub(crate) mod resume;
 pub(crate) mod save;
 pub(crate) mod spool_files;
+#[cfg(test)]
 mod wrong;

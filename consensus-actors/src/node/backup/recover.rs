@@ -1,6 +1,5 @@
 //! Reads the data directories that are left, and makes a seed from the newest copy of each group.
 
-use super::wrong;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -26,8 +25,13 @@ use consensus_core::{
     spans::Ownership,
 };
 
+#[cfg(test)]
+use super::wrong;
 use crate::{
-    base::{error::Result, known_bugs::KnownBug},
+    base::{
+        error::Result,
+        known_bugs::{KnownBug, mutant},
+    },
     config::{
         constants::directory_id,
         protocols::{Protocol, with_protocol},
@@ -428,7 +432,9 @@ impl Recovery {
         // The old directory has the decisions of earlier acceptors, and a map that shows moves of
         // keys which the surviving copies may have missed.
         let directory = newest_directory(&mut survivors)?;
-        let spans = settle_spans(&survivors, &wrong::maybe_forget_regions(directory.regions()))?;
+        let regions = directory.regions();
+        mutant! { let regions = &wrong::regions_forgotten(regions) }
+        let spans = settle_spans(&survivors, regions)?;
         Ok(Self { survivors, spans, directory })
     }
 
@@ -749,11 +755,11 @@ fn write_seed(
         seed.decisions = decisions(survivors, directory)?;
         let seed_id = seed.id;
         for (group, copy) in &chosen {
+            mutant! { if copy.is_none() && wrong::skips_lost_group(seed, *group) { continue } }
             match copy {
                 Some(copy) => {
                     seed.add_group(*group, |out| copy.write(seed_id, &additions[group], out))?
                 }
-                None if wrong::skips_lost_group(seed, *group) => {}
                 // A lost group begins empty, but from the seed like all others. Otherwise its
                 // numbers would fall, and receivers would take its new messages for repeats. A lost
                 // root would also take the keys of its regions.

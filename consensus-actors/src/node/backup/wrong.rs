@@ -7,7 +7,7 @@ use consensus_core::{GroupId, regions::RegionMap};
 
 use crate::{base::known_bugs::KnownBug, node::seed::Seed};
 
-pub(super) fn maybe_forget_regions(map: &RegionMap) -> Cow<'_, RegionMap> {
+pub(super) fn regions_forgotten(map: &RegionMap) -> Cow<'_, RegionMap> {
     if KnownBug::RecoverIgnoresDirectory.is_back() { Cow::default() } else { Cow::Borrowed(map) }
 }
 

@@ -281,7 +281,7 @@ pub(crate) struct DecisionResults {
 
 impl<R: DecisionRole> ResultSink<Decisions<R>> for DecisionResults {
     fn on_decided(&mut self, decided: Decided) {
-        let ticket = decided.ticket.expect("a decision is told to who asks");
+        let ticket = decided.ticket.expect("a decision answers a request");
         self.waiters.answer(ticket, Ok(decided.command));
     }
 

@@ -7,18 +7,19 @@ use std::{fmt, sync::Arc};
 
 use consensus_core::{Change, ChangeError, NodeId, internal::next_keyring, pbft::Keyring};
 
+#[cfg(test)]
+use super::wrong;
 use super::{
     approvals::{
         ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
         missing_approvers,
     },
     request::{MemberRole, MembershipRequest},
-    wrong,
 };
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
+        known_bugs::{KnownBug, mutant},
     },
     group::{hosted::Group, status::EpochKeys},
     net::transport::{Feature, PeerAuth},
@@ -118,8 +119,8 @@ async fn check_next_epoch(
     requested: Step,
 ) -> Result<(), String> {
     let history = auth.keys().history;
-    let next = wrong::maybe_abandoned_keyring(&history, present)
-        .or_else(|| next_keyring(&history, present));
+    let next = next_keyring(&history, present);
+    mutant! { let next = wrong::abandoned_keyring(&history, present).or(next) }
     let next = next.ok_or_else(|| ChangeError::NotApproved.to_string())?;
     let approved = Step::between(present, next);
     if requested != approved {

@@ -12,4 +12,5 @@ pub(crate) mod new_node;
 pub(crate) mod request;
 pub(crate) mod survey;
 pub(super) mod turns;
+#[cfg(test)]
 mod wrong;

@@ -7,7 +7,7 @@ use consensus_core::pbft::{KeyHistory, Keyring};
 use crate::base::known_bugs::KnownBug;
 
 /// Returns `None` unless the bug is put back.
-pub(super) fn maybe_abandoned_keyring<'a>(
+pub(super) fn abandoned_keyring<'a>(
     history: &'a KeyHistory,
     present: &Keyring,
 ) -> Option<&'a Arc<Keyring>> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use consensus_core::{
     StateMachine,
     divergence::StateDigest,
+    internal::panic_message,
     sim::{Body, Operation, Random, Workload},
 };
 use serde::de::DeserializeOwned;
@@ -16,7 +17,7 @@ use super::{
     describe,
     generator::Generator,
 };
-use crate::{base::abort::panic_message, replicated::Replicated};
+use crate::replicated::Replicated;
 
 type Made<S> = Operation<<S as StateMachine>::Command, <S as StateMachine>::Query>;
 

@@ -4,11 +4,13 @@
 use std::{panic::catch_unwind, sync::Arc};
 
 use bytes::Bytes;
-use consensus_core::saga::{Graph, Retry, Step};
+use consensus_core::{
+    internal::panic_message,
+    saga::{Graph, Retry, Step},
+};
 
 use super::{fixtures::Fixtures, report::Broken};
 use crate::{
-    base::abort::panic_message,
     group::calls::encoding::encode,
     saga::{PAYLOAD_BYTES_MAX, SagaDefinition, cx::Common, definition::Registered},
 };

@@ -7,7 +7,7 @@ use std::{
     task::Poll,
 };
 
-use crate::base::abort::panic_message;
+use consensus_core::internal::panic_message;
 
 /// Returns the result of a future, or the message of its panic.
 pub(super) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, String> {

@@ -14,14 +14,19 @@ use std::{
 use bytes::Bytes;
 use consensus_core::rows::{Order, ReadFailure, Row, Rows};
 
+#[cfg(test)]
+use super::wrong;
 use super::{
     Changes, Commit, LayerRange, Prefetcher, ReplicaFile, RowError, RowView, Share,
     budget::row_bytes,
     engine::{Cache, RowFile},
     invariants::check_page,
-    wrong,
 };
-use crate::base::{invariants::assert_if_simulated, known_bugs::KnownBug, sync::lock};
+use crate::base::{
+    invariants::assert_if_simulated,
+    known_bugs::{KnownBug, mutant},
+    sync::lock,
+};
 
 /// A page of rows ends once it has so many bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -122,7 +127,7 @@ impl LayeredRows {
         assert_if_simulated(self, || layers.check_commit_has_begun());
         layers.frozen.pop_front();
         layers.view = Some(Arc::new(view));
-        wrong::maybe_drop_new_changes(layers);
+        mutant! { wrong::drops_new_changes(layers) }
     }
 
     pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
@@ -361,9 +366,7 @@ fn merge(
         });
         let Some((place, _)) = next else { break };
         let (key, value) = layers[place].next().expect("it was peeked at");
-        if wrong::ignores_deletion(value.as_ref()) {
-            continue;
-        }
+        mutant! { if wrong::ignores_deletion(value.as_ref()) { continue } }
         for older in &mut layers[place + 1..] {
             older.next_if(|(older_key, _)| *older_key == key);
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::layers::{Layer, Layers};
 use crate::base::known_bugs::KnownBug;
 
-pub(super) fn maybe_drop_new_changes(layers: &mut Layers) {
+pub(super) fn drops_new_changes(layers: &mut Layers) {
     if KnownBug::ChangeDuringCommitLost.is_back() {
         layers.new = Layer::default();
     }

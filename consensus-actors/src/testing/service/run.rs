@@ -216,7 +216,7 @@ async fn run_test(world: Rc<World>, test: Test) {
     }
 }
 
-/// Looks for the failures that nobody reports. Returns whether the run is over.
+/// Looks for the failures that no call reports. Returns whether the run is over.
 fn has_ended(world: &World, test: &JoinHandle<()>) -> bool {
     let fatal_panic = if world.allows(Allowed::Panics) {
         panics::last().filter(|_| abort::has_framework_panicked())

@@ -12,6 +12,7 @@ use crate::{
         log::Index,
         membership::{Membership, voters::NodeId},
         process::Effects,
+        quorum::Quorum,
     },
 };
 
@@ -83,6 +84,15 @@ impl State {
     pub fn membership(&self) -> &Membership {
         mutant! { if let Some(committed) = wrong::configured_on_commit(self) { return committed } }
         self.configurations.latest().1
+    }
+
+    /// Returns the quorum under the current configuration. `off_by_one` is the bug with which one
+    /// voter less is enough for the caller.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
+    pub(super) fn quorum(&self, off_by_one: Mutant) -> Quorum<'_> {
+        let quorum = Quorum::of(self.membership());
+        mutant! { let quorum = wrong::quorum_too_small(self, off_by_one, quorum) }
+        quorum
     }
 
     /// Returns the configuration in effect at `index` of the log.

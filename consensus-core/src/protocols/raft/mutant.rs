@@ -2,11 +2,8 @@
 //! have had.
 //!
 //! Each bug switches off the check that prevents it.
-//!
-//! How the code asks whether a known bug is switched on, for tests.
 
 use super::{Message, State};
-use crate::contract::quorum::Quorum;
 
 crate::base::bug_switch::mutants! {
     // These need a combination of events that random runs seldom produce.
@@ -342,15 +339,6 @@ impl State {
     /// Tells whether this known bug is switched on.
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.config.has_bug(mutant)
-    }
-
-    /// Returns the quorum under the current configuration. With the bug `off_by_one`, one voter
-    /// less is enough.
-    pub(super) fn quorum(&self, off_by_one: Mutant) -> Quorum<'_> {
-        let quorum = Quorum::of(self.membership());
-        let quorum =
-            if self.has_bug(Mutant::JointHalfDecides) { quorum.new_half() } else { quorum };
-        quorum.short_by(usize::from(self.has_bug(off_by_one)))
     }
 
     /// Tells whether a replica could have sent this message. With the bug `TermLedTwice`, a replica

@@ -431,3 +431,12 @@ pub(super) fn lease_after_aborted_transfer(state: &mut State) {
         state.handover.lease_blocked_until = Index::ZERO;
     }
 }
+
+pub(super) fn quorum_too_small<'a>(
+    state: &State,
+    off_by_one: Mutant,
+    quorum: Quorum<'a>,
+) -> Quorum<'a> {
+    let quorum = if state.has_bug(Mutant::JointHalfDecides) { quorum.new_half() } else { quorum };
+    quorum.short_by(usize::from(state.has_bug(off_by_one)))
+}

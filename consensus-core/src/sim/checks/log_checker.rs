@@ -393,30 +393,23 @@ impl<'a> Replay<'a> {
             return Err(Contradiction::new(Flaw::Divergence, what, involved));
         }
         self.effects.add(effects);
-        let differs = if twin != reply {
-            Some((COPY, twin))
-        } else if restored != reply {
-            Some((RESTORED, restored))
-        } else {
-            None
-        };
-        let Some((who, other)) = differs else {
-            return match self.workload.check(&*self.state) {
-                Ok(()) => Ok(reply),
-                Err(what) => {
-                    let what = format!("after the command at {index}, {what}");
-                    Err(Contradiction::new(Flaw::Invariant, what, involved))
-                }
-            };
-        };
-        let body = Body::Command(Bytes::copy_from_slice(command));
-        let what = format!(
-            "the state machine is not deterministic: it answers the command at {index} with {}, \
-             and {who} answers {}",
-            describe_reply(self.workload, &body, &reply),
-            describe_reply(self.workload, &body, &other)
-        );
-        Err(Contradiction::new(Flaw::Divergence, what, involved))
+        for (copy, other) in [(COPY, twin), (RESTORED, restored)] {
+            if other != reply {
+                let body = Body::Command(Bytes::copy_from_slice(command));
+                let what = format!(
+                    "the state machine is not deterministic: it answers the command at {index} \
+                     with {}, and {copy} answers {}",
+                    describe_reply(self.workload, &body, &reply),
+                    describe_reply(self.workload, &body, &other)
+                );
+                return Err(Contradiction::new(Flaw::Divergence, what, involved));
+            }
+        }
+        if let Err(what) = self.workload.check(&*self.state) {
+            let what = format!("after the command at {index}, {what}");
+            return Err(Contradiction::new(Flaw::Invariant, what, involved));
+        }
+        Ok(reply)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::base::time::Time;
+use crate::base::{panics::panic_message, time::Time};
 
 /// The kind of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,9 +59,7 @@ pub struct Failure {
 impl Failure {
     /// Returns the failure of a run in which the code under test panicked.
     pub(crate) fn of_panic(panic: &(dyn std::any::Any + Send), at: Time) -> Self {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        let what = text.unwrap_or("a panic without a message").to_owned();
+        let what = panic_message(panic).to_owned();
         Self { flaw: Flaw::Panic, what, evidence: Vec::new(), at }
     }
 }

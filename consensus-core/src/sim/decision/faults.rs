@@ -43,6 +43,15 @@ impl<P: Deciding> DecisionWorld<'_, P> {
             return Ok(());
         }
         self.engine.schedule_in(fault_event.lasts, Event::FaultEnds(number));
+        self.inflict(number, fault_event, node)
+    }
+
+    fn inflict(
+        &mut self,
+        number: usize,
+        fault_event: FaultEvent,
+        node: NodeId,
+    ) -> Result<(), Failure> {
         let until = self.engine.now + fault_event.lasts;
         match fault_event.fault {
             Fault::Partition => self.split(number, fault_event, node),
@@ -54,7 +63,7 @@ impl<P: Deciding> DecisionWorld<'_, P> {
             }
             Fault::CrashAll => {
                 self.engine.count_fault(fault_event, node, "all machines lose power");
-                for node in nodes {
+                for node in Vec::from_iter(self.hosts.keys().copied()) {
                     self.crash(node)?;
                 }
                 return Ok(());

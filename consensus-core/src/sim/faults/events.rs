@@ -44,12 +44,19 @@ impl<P: LogProtocol> World<'_, P> {
         if fault_event.fault > Fault::LeaderCutOff && !is_reached {
             return Ok(());
         }
+        self.inflict(number, fault_event, node)
+    }
+
+    fn inflict(
+        &mut self,
+        number: usize,
+        fault_event: FaultEvent,
+        node: NodeId,
+    ) -> Result<(), Failure> {
         let until = self.engine.now + fault_event.lasts;
         match fault_event.fault {
             Fault::Partition => self.split(number, fault_event, node),
-            Fault::OneWay => {
-                self.cut_one_way(number, self.with_recovery(fault_event), node);
-            }
+            Fault::OneWay => self.cut_one_way(number, self.with_recovery(fault_event), node),
             Fault::Bridge => self.split_with_bridge(number, fault_event, node),
             // In half of the cases, messages to the leader are held back first, and it is cut off a
             // little later. So answers to its requests arrive when another node leads.
@@ -64,13 +71,7 @@ impl<P: LogProtocol> World<'_, P> {
             Fault::CrashBefore | Fault::CrashBetween | Fault::CrashAfter => {
                 self.host(node).machine.planned_crash = CrashPoint::of(fault_event);
             }
-            Fault::TornWrite => {
-                let host = self.host(node);
-                host.machine.planned_crash = CrashPoint::of(fault_event);
-                // Records that are queued while the disk is slow make a long write.
-                host.machine.slow_until = until;
-                host.is_disk_stalled = false;
-            }
+            Fault::TornWrite => self.plan_torn_write(fault_event, node),
             Fault::CrashAll => return self.crash_all(fault_event, node),
             Fault::Pause => self.pause(fault_event, node),
             Fault::Unrest if self.host(node).is_quiescent_leader => self.pause(fault_event, node),
@@ -83,29 +84,12 @@ impl<P: LogProtocol> World<'_, P> {
             Fault::Replacement => return self.move_disk(fault_event, node),
             Fault::BitRot => return self.rot(fault_event, node),
             // Counted when a write has gone to the wrong place.
-            Fault::MisdirectedWrite => {
-                let can_lose = self.can_lose(node);
-                let host = self.host(node);
-                if can_lose {
-                    host.may_lose_disk = true;
-                    host.journal_disk.misdirect();
-                }
-            }
+            Fault::MisdirectedWrite => self.misdirect_next_write(node),
             // Counted when a segment finds no room, and when a write or sync fails.
-            Fault::DiskFull => {
-                self.engine.note_fault(fault_event, node, "its disk is full");
-                let host = self.host(node);
-                host.journal_disk.set_full(true);
-                host.snapshot_disk.disk().set_full(true);
-            }
+            Fault::DiskFull => self.fill_disk(fault_event, node),
             Fault::WriteError => self.fail_next(fault_event, node, Operation::Write),
             Fault::SyncError => self.fail_next(fault_event, node, Operation::Sync),
-            Fault::SlowDisk => {
-                self.engine.count_fault(fault_event, node, "its disk is slow");
-                let host = self.host(node);
-                host.machine.slow_until = until;
-                host.is_disk_stalled = fault_event.pick & 1 == 0;
-            }
+            Fault::SlowDisk => self.slow_down_disk(fault_event, node),
             // Counted each time a completion is late.
             Fault::LateCompletion => self.host(node).machine.late_until = until,
             Fault::ClockJump => self.set_clock(fault_event, node),
@@ -127,6 +111,39 @@ impl<P: LogProtocol> World<'_, P> {
             | Fault::WitnessLetGo => {}
         }
         Ok(())
+    }
+
+    fn plan_torn_write(&mut self, fault_event: FaultEvent, node: NodeId) {
+        let until = self.engine.now + fault_event.lasts;
+        let host = self.host(node);
+        host.machine.planned_crash = CrashPoint::of(fault_event);
+        // Records that are queued while the disk is slow make a long write.
+        host.machine.slow_until = until;
+        host.is_disk_stalled = false;
+    }
+
+    fn misdirect_next_write(&mut self, node: NodeId) {
+        let can_lose = self.can_lose(node);
+        let host = self.host(node);
+        if can_lose {
+            host.may_lose_disk = true;
+            host.journal_disk.misdirect();
+        }
+    }
+
+    fn fill_disk(&mut self, fault_event: FaultEvent, node: NodeId) {
+        self.engine.note_fault(fault_event, node, "its disk is full");
+        let host = self.host(node);
+        host.journal_disk.set_full(true);
+        host.snapshot_disk.disk().set_full(true);
+    }
+
+    fn slow_down_disk(&mut self, fault_event: FaultEvent, node: NodeId) {
+        let until = self.engine.now + fault_event.lasts;
+        self.engine.count_fault(fault_event, node, "its disk is slow");
+        let host = self.host(node);
+        host.machine.slow_until = until;
+        host.is_disk_stalled = fault_event.pick & 1 == 0;
     }
 
     pub(crate) fn on_cut_off(&mut self, number: usize, node: NodeId) {

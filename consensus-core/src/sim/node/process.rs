@@ -12,7 +12,7 @@ use crate::{
     },
     contract::{
         membership::voters::NodeId,
-        process::{Effect, Effects, Input},
+        process::{Effect, Effects, Input, Token},
     },
     protocols::{
         log_protocol::{LogConfig, LogProtocol},
@@ -82,16 +82,7 @@ impl<P: LogProtocol> World<'_, P> {
         self.prepare_release(node);
         self.host(node).prepare_start(now);
         let config = self.log_config(node);
-        let host = self.host(node);
-        let generation = host.machine.generation;
-        let mut offset = host.machine.random.between(Duration::ZERO, Duration::from_millis(5));
-        // Without faults, the timer of one node starts before all others, so that there is only one
-        // candidate.
-        let calm = self.plan.faults() == Faults::NONE
-            && node.number() != self.script.environment.first_candidate
-            && !P::BYZANTINE;
-        offset += self.script.environment.election_timeout * if calm { 3 } else { 0 };
-        self.engine.schedule_in(offset, Event::Tick(node, generation));
+        self.schedule_first_tick(node);
         if self.host(node).adversary.is_some() {
             return Ok(());
         }
@@ -119,14 +110,7 @@ impl<P: LogProtocol> World<'_, P> {
             );
             return Err(self.engine.failure(Flaw::Durability, what));
         }
-        let decoded: Result<Vec<_>, _> = records
-            .into_iter()
-            .map(|(token, bytes)| P::Record::decode_all(bytes).map(|record| (token, record)))
-            .collect();
-        let decoded = decoded.map_err(|error| {
-            let what = format!("{node} cannot read its records: {error}");
-            self.engine.failure(Flaw::Durability, what)
-        })?;
+        let decoded = self.decode_records(node, records)?;
         let local = self.host(node).machine.clock.now(now);
         let config = P::configure(&config).expect("the simulator draws valid settings");
         if let Some(script) =
@@ -158,6 +142,34 @@ impl<P: LogProtocol> World<'_, P> {
         // Answers to requests of an earlier run of the process arrive now.
         self.deliver_late_copies(node);
         Ok(())
+    }
+
+    fn schedule_first_tick(&mut self, node: NodeId) {
+        let host = self.host(node);
+        let generation = host.machine.generation;
+        let mut offset = host.machine.random.between(Duration::ZERO, Duration::from_millis(5));
+        // Without faults, the timer of one node starts before all others, so that there is only one
+        // candidate.
+        let calm = self.plan.faults() == Faults::NONE
+            && node.number() != self.script.environment.first_candidate
+            && !P::BYZANTINE;
+        offset += self.script.environment.election_timeout * if calm { 3 } else { 0 };
+        self.engine.schedule_in(offset, Event::Tick(node, generation));
+    }
+
+    fn decode_records(
+        &self,
+        node: NodeId,
+        records: Vec<(Token, Bytes)>,
+    ) -> Result<Vec<(Token, P::Record)>, Failure> {
+        let decoded: Result<Vec<_>, _> = records
+            .into_iter()
+            .map(|(token, bytes)| P::Record::decode_all(bytes).map(|record| (token, record)))
+            .collect();
+        decoded.map_err(|error| {
+            let what = format!("{node} cannot read its records: {error}");
+            self.engine.failure(Flaw::Durability, what)
+        })
     }
 
     /// Records that a node cannot start any more. This is a failure if no fault has damaged its

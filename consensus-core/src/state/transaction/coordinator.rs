@@ -393,7 +393,7 @@ impl Coordinator {
             }
             Vote::Conflict => self.abort(Verdict::Conflict, out),
             Vote::Expired => self.abort(Verdict::Expired, out),
-            // The home keeps no record if nobody else needs the decision.
+            // The home keeps no record if no other participant needs the decision.
             Vote::Lost if self.keeps_no_record() => {
                 self.phase = Phase::Unknown;
                 self.answer(Verdict::Unknown, out);

@@ -11,8 +11,11 @@ use consensus_core::{
     snapshot::{Report, Saved},
 };
 
-use super::{REVIEW_EVERY, wrong};
+use super::REVIEW_EVERY;
+#[cfg(test)]
+use super::wrong;
 use crate::{
+    base::known_bugs::mutant,
     group::replica::ReplicaHost,
     storage::snapshots::{RemoveUpTo, Save},
 };
@@ -112,7 +115,7 @@ impl ReplicaHost {
         if is_unused && disk.newest_snapshot.is_some() {
             // A later snapshot comes from a peer, and is yet to be imported.
             self.remove_snapshots(disk.checkpoint_index());
-            wrong::maybe_remove_later_snapshots(self);
+            mutant! { wrong::removes_later_snapshots(self) }
         }
         // After a failure, an idle Raft leader would not order another snapshot by itself.
         if is_export_due || self.snapshots.has_waiters() {

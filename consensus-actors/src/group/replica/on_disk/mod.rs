@@ -13,6 +13,7 @@ mod prefetch;
 mod rewrites;
 mod turns;
 mod watchdog;
+#[cfg(test)]
 mod wrong;
 
 use std::{
@@ -37,7 +38,10 @@ use self::{
 use super::{ReplicaHandle, ReplicaHost, snapshots::ENTRY_BYTES};
 use crate::{
     answers::StorageReport,
-    base::{known_bugs::KnownBug, sync::lock},
+    base::{
+        known_bugs::{KnownBug, mutant},
+        sync::lock,
+    },
     group::{activity::Activity, status::HANGS},
     storage::{
         rows::{
@@ -245,7 +249,7 @@ impl ReplicaHost {
         let changes = rows.freeze();
         self.move_log_into_tail();
         let checkpoint = Checkpoint::new(cut, head_bytes, progress);
-        wrong::maybe_report_before_commit(self, &checkpoint);
+        mutant! { wrong::reports_before_commit(self, &checkpoint) }
         self.add_job(FileJob::Commit(changes, Some(checkpoint)));
     }
 
