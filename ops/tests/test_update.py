@@ -18,6 +18,11 @@ PASSING_ERRORS = ("Deadline:", "NoLeader:", "Unreachable:")
 CONNECTED_PREFIX = "write-"
 
 
+def release_of(node):
+    version = run(node.program, "--version").split()[-1]
+    return f"{version} with framework {version}"
+
+
 class ConnectedCaller(Caller):
     """Makes its calls through a client from `connect`."""
 
@@ -104,6 +109,14 @@ class UpdatedScene(Scene):
         for node in [owner, *others]:
             node.cli("keys", "approve", "--yes")
         eventually(lambda: all(node.status("diary")["pbft"]["epoch"] > epoch_before for node in self.nodes))
+
+    def check_doctor(self, node, *faults):
+        """`doctor` must also name each node that runs another release than the called one."""
+        others = [other for other in self.nodes if other.program != node.program]
+        differences = [
+            f"node {other.id} runs {release_of(other)}, and node {node.id} {release_of(node)}" for other in others
+        ]
+        super().check_doctor(node, *faults, *differences)
 
     def check(self, node=None):
         node = node or self.any()
