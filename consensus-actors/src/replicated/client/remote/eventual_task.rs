@@ -1,4 +1,5 @@
-//! The task of a remote client of an eventual group. It calls one node until it loses that node.
+//! The task of a remote client of an eventual group. It calls one node until that is lost, or cannot
+//! serve.
 //!
 //! After a lost connection, queries are sent to the next node. A command with an idempotency key is
 //! repeated only at the node that took its first attempt. Any other command in progress ends with
@@ -14,7 +15,7 @@ use consensus_core::{
     NodeId, Outcome,
     client::{self, Attempt, Attempted, ClusterInfo, Response},
     codec::{Decode, DecodeError, Encode},
-    eventual::{Action, RemoteAnswer, Request},
+    eventual::{Action, Failure, RemoteAnswer, Request},
     sorted::SortedMap,
 };
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -52,6 +53,8 @@ struct OpenCall {
     taken_by: Option<NodeId>,
     /// Whether the command was sent more than once.
     is_repeated: bool,
+    /// How many nodes have sent the call on to another one.
+    refusals: usize,
 }
 
 pub(super) struct EventualTask {
@@ -64,6 +67,8 @@ pub(super) struct EventualTask {
     /// The calls that are not yet written to the present connection.
     unsent: VecDeque<u64>,
     last_call: u64,
+    /// Whether the connected node cannot serve. It gets no further calls.
+    is_leaving: bool,
 }
 
 /// Connects to the first address whose node accepts the client, and puts that address first.
@@ -118,6 +123,7 @@ impl EventualTask {
             calls: BTreeMap::new(),
             unsent: VecDeque::new(),
             last_call: 0,
+            is_leaving: false,
         }
     }
 
@@ -155,8 +161,14 @@ impl EventualTask {
         };
         let deadline = Instant::now() + crate::base::duration::bounded(request.timeout);
         self.last_call += 1;
-        let call =
-            OpenCall { request, caller: call.answer, deadline, taken_by: None, is_repeated: false };
+        let call = OpenCall {
+            request,
+            caller: call.answer,
+            deadline,
+            taken_by: None,
+            is_repeated: false,
+            refusals: 0,
+        };
         self.calls.insert(self.last_call, call);
         self.unsent.push_back(self.last_call);
     }
@@ -164,8 +176,13 @@ impl EventualTask {
     fn tick(&mut self) {
         let now = Instant::now();
         self.fail(|call| call.deadline + GRACE <= now, "no node has answered before the deadline");
+        // The outcome of a command would be lost with the connection.
+        if self.is_leaving && self.calls.values().all(|call| call.taken_by.is_none()) {
+            self.leave_node();
+        }
         if self.connection.is_closed() {
             let address = self.addresses.front().cloned().expect("a client has an address");
+            self.is_leaving = false;
             self.connection.open(&self.config, address);
         } else if let Err(error) = self.connection.check_silence(PROBE_AFTER) {
             self.on_lost(&error);
@@ -193,10 +210,7 @@ impl EventualTask {
                 self.unsent = self.calls.keys().copied().collect();
                 self.config.key_lifetime = host.key_lifetime;
             }
-            Event::Connected(_) | Event::ConnectFailed(_) => {
-                self.addresses.rotate_left(1);
-                self.connection.close();
-            }
+            Event::Connected(_) | Event::ConnectFailed(_) => self.leave_node(),
             Event::Received(frame) => {
                 if let Err(error) = self.on_frame(frame) {
                     self.on_lost(&error.into());
@@ -205,6 +219,24 @@ impl EventualTask {
             Event::Written => {}
             Event::Lost(error) => self.on_lost(&error),
         }
+    }
+
+    fn leave_node(&mut self) {
+        self.addresses.rotate_left(1);
+        self.connection.close();
+    }
+
+    /// Prepares to send a call to the next node, after this one has not run it. Returns false if the
+    /// caller gets the refusal, because all nodes were tried or an earlier attempt may have run.
+    fn try_next_node(&mut self, number: u64) -> bool {
+        self.is_leaving = self.addresses.len() > 1;
+        let Some(call) = self.calls.get_mut(&number) else { return false };
+        call.refusals += 1;
+        if call.is_repeated || call.refusals >= self.addresses.len() {
+            return false;
+        }
+        call.taken_by = None;
+        true
     }
 
     fn on_lost(&mut self, error: &ConnectError) {
@@ -229,6 +261,10 @@ impl EventualTask {
             let Response { attempt, result } = Response::decode_all(item.bytes)?;
             let answered = result.map_err(|_| DecodeError::Invalid("answer"))?;
             let RemoteAnswer(result) = RemoteAnswer::decode_all(answered.reply)?;
+            let is_wrong_node = matches!(result, Err(Failure::NoReplica | Failure::StorageFull));
+            if is_wrong_node && self.try_next_node(attempt.0) {
+                continue;
+            }
             if let Some(call) = self.calls.remove(&attempt.0) {
                 let answer = self.group.answer(&call.request.key, result);
                 let answer = if call.is_repeated { answer.map_err(of_repeat) } else { answer };
@@ -243,7 +279,7 @@ impl EventualTask {
         let Self { connection, calls, unsent, group, .. } = self;
         let Some(node) = connection.host().map(|host| host.node) else { return };
         let Some(framed) = connection.writable() else { return };
-        if unsent.is_empty() {
+        if unsent.is_empty() || self.is_leaving {
             return;
         }
         let now = Instant::now();
