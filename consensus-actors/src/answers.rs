@@ -161,6 +161,8 @@ pub(crate) struct GroupState {
     pub(crate) version: u32,
     pub(crate) program_version: u32,
     pub(crate) versions: SortedMap<u64, Option<u32>>,
+    /// The version of the framework that the group uses. Releases before 0.1.4 do not report it.
+    pub(crate) framework_version: Option<u32>,
     pub(crate) members: Vec<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eventual: Option<eventual::Status>,
@@ -398,6 +400,8 @@ pub(crate) struct StorageReport {
     pub(crate) building_indexes: Vec<String>,
     /// Whether some states may still have the encoding of another version of the program.
     pub(crate) converting: bool,
+    /// How many files still have the format of release 0.1.3.
+    pub(crate) old_files: u64,
     /// Why the file cannot be written at present.
     pub(crate) problem: Option<String>,
 }
@@ -417,6 +421,7 @@ impl StorageReport {
             }
         }
         self.converting |= other.converting;
+        self.old_files += other.old_files;
         if self.problem.is_none() {
             self.problem = other.problem;
         }

@@ -14,6 +14,9 @@ PREVIOUS = EXAMPLES / "previous"
 # The errors that the restart of a node explains. Any other error of a connected client fails the test.
 PASSING_ERRORS = ("Deadline:", "NoLeader:", "Unreachable:")
 
+# What `status` says until the files of rows are converted.
+OLD_FILES = "files in the format of 0.1.3"
+
 # How the names of connected callers begin. The scene expects a reminder for each name that begins with "write".
 CONNECTED_PREFIX = "write-"
 
@@ -83,6 +86,8 @@ class UpdatedScene(Scene):
         self.updated_ids = {first.id}
         self.redeploy(first)
         self.snapshot(first)
+        if self.on_disk:
+            eventually(lambda: OLD_FILES in first.cli("status"))
         self.updated_ids = set()
         self.redeploy(first)
         for node in self.nodes:
@@ -137,6 +142,7 @@ class Update(Case):
             self.assertTrue(list(node.data.glob("rows/*/rows.redb")))
             # A node leaves a mark here for each file that it has converted.
             eventually(lambda data=node.data: list(data.glob("chained/*")), seconds=120)
+            eventually(lambda node=node: OLD_FILES not in node.cli("status"), seconds=120)
         scene.check()
 
     def test_raft_with_families_on_disk(self):
@@ -147,6 +153,17 @@ class Update(Case):
 
     def test_zab_with_families_on_disk(self):
         self.update_families_on_disk("zab")
+
+    def test_old_node_cannot_replace_an_updated_one(self):
+        scene = UpdatedScene(self, "raft")
+        scene.roll_out()
+        member = scene.nodes[0]
+        old = scene.node(next(scene.ids))
+        old.program = PREVIOUS / "mixed"
+        old.start(join=member.peer, listen=old.peer)
+        scene.await_groups(old)
+        refusal = member.cli("replace", scene.nodes[2].id, old.id, old.peer, "--yes", code=1)
+        self.assertRegex(refusal, "CX136 .* an earlier release")
 
     def test_epaxos_that_has_replaced_a_member(self):
         scene = UpdatedScene(self, "epaxos")

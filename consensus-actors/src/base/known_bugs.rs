@@ -241,6 +241,8 @@ pub(crate) enum KnownBug {
     ChangeMissesGroup,
     /// The successor of a node that was removed before joins as a learner.
     SuccessorStaysLearner,
+    /// A node joins although the groups use a later version of the framework than it knows.
+    OutdatedNodeJoins,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

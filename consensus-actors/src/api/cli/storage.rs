@@ -44,6 +44,9 @@ pub(super) fn print_notices(node: &NodeStatus) {
         if report.converting {
             say(format_args!("{family}: some states are not converted to this release yet"));
         }
+        if report.old_files > 0 {
+            say(format_args!("{family}: files in the format of 0.1.3: {}", report.old_files));
+        }
         if let Some(problem) = &report.problem {
             say(format_args!("{family}: this node cannot write a file: {}", shown(problem)));
         }

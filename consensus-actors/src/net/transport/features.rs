@@ -100,7 +100,8 @@ impl Feature {
         }
     }
 
-    /// Returns the version of the framework from which a simulated node has this feature.
+    /// Returns the version of the framework from which a node has this feature. It is 0 for
+    /// those before version 6, which every simulated node has.
     pub(crate) fn since(self) -> u32 {
         match self {
             Self::Reports
@@ -120,6 +121,12 @@ impl Feature {
             | Self::Erasure
             | Self::Archives => 8,
         }
+    }
+
+    /// Returns the features that every node has which can follow a group of this version.
+    pub(crate) fn required_by(framework_version: u32) -> impl Iterator<Item = Self> {
+        let versions = 1..=framework_version;
+        Self::ALL.into_iter().filter(move |feature| versions.contains(&feature.since()))
     }
 
     /// Returns the features of a node with this version of the framework. Only a simulated node has

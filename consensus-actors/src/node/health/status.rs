@@ -135,6 +135,7 @@ pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupS
         comparison: group.log.status.comparison().map(describe_comparison),
         sagas: group.kind.keeps_sagas,
         version: eventual.as_ref().map_or(release.versions.program, |eventual| eventual.version),
+        framework_version: Some(release.versions.framework),
         program_version: release.program,
         versions,
         members: status.membership.members().map(NodeId::number).collect(),

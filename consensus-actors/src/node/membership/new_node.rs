@@ -1,6 +1,6 @@
 //! Checks that a node fits the cluster, before it is added.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use consensus_core::{NodeId, replica::Versions};
 use tokio::time::Instant;
@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
     },
-    group::hosted::Group,
     net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
     node::{
         Shared,
@@ -55,28 +55,7 @@ pub(super) async fn check_new_node(
              was not started with --join; start it with --join and an empty data directory"
         ));
     }
-    let is_beyond_first = |group: &Arc<Group>| {
-        group.log.status.release().versions.framework > Versions::FIRST.framework
-    };
-    let has_directory = has_directory(node);
-    if info.is_of_first_release()
-        && (has_directory || node.groups.all().values().any(is_beyond_first))
-    {
-        return refused(format!(
-            "{id} at {address} runs the first release of this framework, which does not know the \
-             rules that this cluster uses; start a later release there, then call again"
-        ));
-    }
-    let needs_epochs = node.identity.auth.is_some()
-        || node.groups.all().values().any(|group| group.protocol.is_leaderless());
-    if (has_directory && !info.has(Feature::Directory))
-        || (needs_epochs && !info.has(Feature::Epochs))
-    {
-        return refused(format!(
-            "{id} at {address} runs an earlier release of this framework than the members; start \
-             their release there, then call again"
-        ));
-    }
+    check_release(node, &info, address)?;
     check_hosted(node, &info, address)?;
     // An answer is not signed. But a node that has called this one has proven its id.
     if node.identity.auth.is_some() && await_address(node, id).await.is_none() {
@@ -86,6 +65,44 @@ pub(super) async fn check_new_node(
         ));
     }
     check_protocols(node, &info, address)
+}
+
+/// Checks that the release of a new node knows all rules that the cluster uses. Its replicas would
+/// stop otherwise, possibly after it has replaced a member that served.
+fn check_release(node: &Shared, info: &NodeInfo, address: &str) -> Result {
+    let id = info.node;
+    let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
+    let framework = latest_framework_in_use(node);
+    let has_directory = has_directory(node);
+    if info.is_of_first_release() && (has_directory || framework > Versions::FIRST.framework) {
+        return refused(format!(
+            "{id} at {address} runs the first release of this framework, which does not know the \
+             rules that this cluster uses; start a later release there, then call again"
+        ));
+    }
+    let needs_epochs = node.identity.auth.is_some()
+        || node.groups.all().values().any(|group| group.protocol.is_leaderless());
+    // A node reports its version only as a member. Until then, its features tell.
+    let knows_framework = Feature::required_by(framework).all(|feature| info.has(feature))
+        || KnownBug::OutdatedNodeJoins.is_back();
+    if !knows_framework
+        || (has_directory && !info.has(Feature::Directory))
+        || (needs_epochs && !info.has(Feature::Epochs))
+    {
+        return refused(format!(
+            "{id} at {address} runs an earlier release of this framework than the members; start \
+             their release there, then call again"
+        ));
+    }
+    Ok(())
+}
+
+/// The directory counts too, since this node may have no replica of any other group.
+fn latest_framework_in_use(node: &Shared) -> u32 {
+    let groups = node.groups.all();
+    let of_directory = node.directory.as_ref().and_then(|directory| directory.log.get());
+    let logs = groups.values().map(|group| &group.log).chain(of_directory);
+    logs.map(|log| log.status.versions().framework).max().unwrap_or(Versions::FIRST.framework)
 }
 
 /// Checks that a new node has the protocols of this one, without which its votes would not count.

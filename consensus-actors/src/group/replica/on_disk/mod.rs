@@ -409,6 +409,7 @@ impl ReplicaHost {
         let usage = disk.rows.as_ref().map(|rows| rows.usage()).unwrap_or_default();
         let durable_progress = disk.checkpoint.as_ref().map(|checkpoint| &checkpoint.progress);
         let file_bytes = disk.file.path().used_bytes();
+        let has_old_format = disk.rows.is_some() && usage.stored_bytes.is_none();
         let report = StorageReport {
             replicas: 1,
             keys: self.replica().machine().key_count() as u64,
@@ -425,6 +426,7 @@ impl ReplicaHost {
                 .into_iter()
                 .map(str::to_owned)
                 .collect(),
+            old_files: u64::from(has_old_format),
             converting: durable_progress.is_some_and(|progress| progress.has_unconverted_states),
             problem: disk.problem(file_bytes),
         };

@@ -185,6 +185,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::TailOfRegionInMemory => false,
         // `scenarios/tokens.rs` shows this one.
         KnownBug::PartsConfirmThemselves => false,
+        // The operator adds only nodes of the current release, so a scenario shows this one.
+        KnownBug::OutdatedNodeJoins => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.

@@ -3,17 +3,18 @@
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use consensus_actors::{Code, Result, eventual::Level};
+use consensus_core::replica::FRAMEWORK_VERSION;
 use tokio::time::sleep;
 
 use super::{Stage, lean::add_name, run};
 use crate::{
-    answers::Change,
+    answers::{Change, GroupState},
     api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::{known_bugs::KnownBug, runtime::join_all},
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         Shared,
-        health::diagnosis,
+        health::{diagnosis, status::describe_node},
         membership::{
             changes,
             request::{MemberRole, MembershipRequest},
@@ -21,6 +22,7 @@ use crate::{
     },
     testing::virtual_time::{
         faults::Cluster,
+        machines::client_machine,
         network::{PartitionMode, address},
         platform::spawn,
         search::{
@@ -291,6 +293,53 @@ fn margin_of_an_eventual_group_ignores_witnesses() {
         let refusal = preview(&service, mistaken).await.unwrap_err();
         assert!(refusal.to_string().contains("would drop its data"), "{refusal}");
     });
+}
+
+// Goal: the client of an eventual family leaves a witness, and each of its commands runs once.
+#[test]
+fn eventual_client_leaves_a_witness() {
+    operate(eventual_plan(2), async |stage| {
+        let service = Rc::clone(&stage.service);
+        let add = stage.operator.start_joining(service.setup(1), MemberRole::Witness);
+        stage.operator.change_members(add).await;
+        let machine = client_machine(1);
+        service.machines.add(machine);
+        let connecting = PageClient::connect([address(3).to_string()], "pages");
+        let pages = connecting.within(service.machines.surroundings(machine)).family().await;
+        let page = pages.expect("the witness accepts clients").at("home".to_owned());
+        let totals = join_all((0..3).map(async |_| page.visit().await)).await;
+        assert_eq!(totals, [Ok(1), Ok(2), Ok(3)]);
+    });
+}
+
+// Goal: a node of the previous release may join until the groups have switched, and not afterwards.
+#[test]
+fn outdated_node_cannot_join_after_the_switch() {
+    operate(Plan { begins_outdated: true, ..eventual_plan(1) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        let add = stage.operator.start_joining(service.setup(1), MemberRole::Voter);
+        service.await_host(2).await;
+        preview(&service, add.clone()).await.expect("both have the same release");
+        service.reconfigure(1, |setup| setup.release.is_outdated = false).await;
+        service.await_host(1).await;
+        eventually("the switch", async || {
+            let status = ask(&service, 1, async |node| describe_node(&node)).await;
+            let has_switched =
+                |group: &GroupState| group.framework_version == Some(FRAMEWORK_VERSION);
+            status.groups.iter().all(has_switched).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        let refusal = preview(&service, add).await.expect_err("it is refused");
+        assert_eq!(refusal.code(), Code::CannotJoin);
+        assert!(refusal.message().contains("an earlier release"), "{refusal}");
+    });
+}
+
+#[test]
+#[should_panic(expected = "it is refused")]
+fn outdated_node_would_join_after_the_switch() {
+    KnownBug::put_back(Some(KnownBug::OutdatedNodeJoins));
+    outdated_node_cannot_join_after_the_switch();
 }
 
 // Goal: `add --learner` of a voter does not claim that the node is a learner.
