@@ -101,6 +101,7 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False, exit_on_error=False)
     parser.add_argument("words", nargs="*")
     parser.add_argument("-p", "--package", action="append")
+    parser.add_argument("--profile", choices=manifest(".")["profile"])
     for option in ("--features", "--bin", "--example", "--test"):
         parser.add_argument(option, action="append", default=[])
     for switch in ("--release", "--workspace", "--lib", "--doc"):
