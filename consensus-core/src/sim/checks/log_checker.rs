@@ -60,6 +60,9 @@ pub(crate) type CheckResult<T> = Result<T, Contradiction>;
 /// How many timers are fired after the end of the log.
 const LATER_TIMERS: u64 = 200;
 
+/// How often a log is replayed again if its answers differ from those of the replicas.
+const FURTHER_REPLAYS: usize = 16;
+
 /// Replays the log on the state alone, and checks the answers to callers. Returns the state and the
 /// effects at the end.
 #[inline]
@@ -71,7 +74,21 @@ pub(crate) fn check_log(
     operations: &Operations,
     workload: &dyn AnyWorkload,
 ) -> CheckResult<(Bytes, EffectModel)> {
-    let mut replay = Replay::new(group, program, versions, operations, workload);
+    let replay = || replay_log(Replay::new(group, program, versions, operations, workload), log);
+    replay().map_err(|first| {
+        if !matches!(first.flaw, Flaw::ExactlyOnce | Flaw::Linearizability) {
+            return first;
+        }
+        // The copies of a state that is not deterministic may have agreed by chance. The protocol
+        // must not be blamed for that.
+        let mut further = (0..FURTHER_REPLAYS).filter_map(|_| replay().err());
+        further.find(|contradiction| contradiction.flaw == Flaw::Divergence).unwrap_or(first)
+    })
+}
+
+#[inline]
+fn replay_log(mut replay: Replay<'_>, log: &[Entry]) -> CheckResult<(Bytes, EffectModel)> {
+    let Replay { operations, workload, .. } = replay;
     replay.check_queries(Index::ZERO)?;
     for (place, entry) in log.iter().enumerate() {
         // The second half of the log runs on a state that went through a snapshot.
