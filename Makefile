@@ -36,7 +36,6 @@ soak: nextest build-tests
 
 # All tiers with fresh seeds, and the checks against the previous release. It has the options of the soak.
 release-check: nextest build-tests
-	@.ci/install-cargo-tool semver-checks "$(TOOLS)"
 	$(WHOLE_BUILD) EVERYTHING="$(EVERYTHING)" .ci/soak --release $(if $(FIRST_SEED),--first-seed "$(FIRST_SEED)") $(ARGS)
 
 # The quick tests for use during a change: the core's unit tests and golden scripts.

@@ -105,12 +105,13 @@ SEARCHES = [
 ]
 
 
-def release_jobs() -> Iterator[Job]:
+def release_jobs(target: Path) -> Iterator[Job]:
     """Yields what a release needs beyond the soak. CI includes the check of the packages."""
     yield Job("ci", ".ci/run")
+    install = shlex.join([".ci/install-cargo-tool", "semver-checks", str(target.resolve() / "tools")])
     for crate in "consensus-core", "consensus-actors":
         command = f"cargo semver-checks --baseline-rev {PREVIOUS_RELEASE} --default-features -p {crate}"
-        yield Job(f"semver-{crate}", command)
+        yield Job(f"semver-{crate}", f"{install} && {command}")
     yield Job("update", f"ops/tests/update {PREVIOUS_RELEASE}")
 
 

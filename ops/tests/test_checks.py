@@ -10,7 +10,7 @@ from cluster import OPS, Case, eventually, run
 JOBS = """
 from collections import namedtuple
 Job = namedtuple("Job", "name command")
-def release_jobs():
+def release_jobs(target):
     yield Job("update", "true")
 def all_jobs(first_seed, target):
     yield Job(f"first-{first_seed}", f"echo {first_seed} >>target/runs")
