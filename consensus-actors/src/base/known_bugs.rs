@@ -243,6 +243,8 @@ pub(crate) enum KnownBug {
     SuccessorStaysLearner,
     /// A node joins although the groups use a later version of the framework than it knows.
     OutdatedNodeJoins,
+    /// A peer is accepted before its incarnation is durable.
+    IncarnationNotAwaited,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.
@@ -331,6 +333,8 @@ pub(crate) enum WorkflowBug {
     RestoredRunGoesOn,
     /// A held run is released without force, however old the work is that it may repeat.
     OldWorkRepeated,
+    /// The time at which a step has ended is recorded although the log is far from reaching it.
+    FinishAheadOfLog,
     /// The idempotency key of a step depends on the number of waits before it.
     StepKeyCountsWaits,
     /// A run that a message from a backup starts is not held.

@@ -35,6 +35,9 @@ pub(super) const CONCURRENT_STEPS_MAX: usize = 32;
 /// default, and so do many payment providers.
 pub(super) const REPEATED_WORK_AGE_MAX: Duration = Duration::from_secs(18 * 3_600);
 
+/// The node that runs a step can only estimate the time in the log. So much of an error is kept.
+pub(super) const TIME_LEAD_MAX: Duration = Duration::from_secs(1);
+
 /// A run counts as stuck once so many restarts in a row have interrupted one operation.
 pub(super) const INTERRUPTIONS_MAX: u32 = 5;
 

@@ -20,7 +20,8 @@ use super::{
     },
     limits::{
         CONCURRENT_STEPS_MAX, HISTORY_BYTES_MAX, INTERRUPTIONS_MAX, NAME_BYTES_MAX,
-        REPEATED_WORK_AGE_MAX, SIGNAL_BYTES_MAX, SIGNALS_MAX, SUPPLIED_BYTES_MAX, VALUE_BYTES_MAX,
+        REPEATED_WORK_AGE_MAX, SIGNAL_BYTES_MAX, SIGNALS_MAX, SUPPLIED_BYTES_MAX, TIME_LEAD_MAX,
+        VALUE_BYTES_MAX,
     },
 };
 use crate::base::known_bugs::{WorkflowBug, mutant};
@@ -325,8 +326,8 @@ impl Record {
     fn on_done(
         &mut self,
         place: usize,
-        finish: Option<Finish>,
-        next: Option<Next>,
+        mut finish: Option<Finish>,
+        mut next: Option<Next>,
         cx: &mut dyn RunCx,
     ) {
         let task = &mut self.tasks[place];
@@ -346,6 +347,15 @@ impl Record {
                              shorter one with `workflow skip`";
                 return set_stuck(task, error.to_owned(), Stage::Parked { needs_force: true });
             }
+        }
+        if let Some(finish) = &mut finish
+            && finish.at > cx.now() + TIME_LEAD_MAX
+            && !WorkflowBug::FinishAheadOfLog.is_back()
+        {
+            // Clocks were corrected before their time reached the log. The function has gone on
+            // with that time, and may have planned a sleep from it. So it is replayed.
+            finish.at = cx.now();
+            next = None;
         }
         if let Some(position) = self.tasks.remove(place).position {
             self.history.entries[position].finish = finish;

@@ -144,6 +144,31 @@ fn hidden_commit_is_found() {
     transaction_is_either_refused_or_committed();
 }
 
+// Goal: a step that has ended while the clocks were an hour ahead does not prolong the next sleep.
+#[test]
+fn time_of_a_run_stays_with_the_log() {
+    let mut run = TestRun::at(Kind::Step, 1);
+    let wrong_time = run.cx.now + Duration::from_secs(3_600);
+    let sleep = Planned {
+        operation: Operation { kind: Kind::Sleep, name: String::new() },
+        deadline: Some(Deadline::At(wrong_time + Duration::from_secs(1))),
+        is_uncancellable: false,
+    };
+    let finish = Finish { at: wrong_time, outcome: Outcome::Rejected(String::new()) };
+    run.report(Report::Done { finish: Some(finish), next: Some(Next::Begin(vec![sleep])) });
+
+    let [step] = &run.record().history.entries[..] else { panic!("the run sleeps for an hour") };
+    assert_eq!(step.finish.as_ref().map(|finish| finish.at), Some(run.cx.now));
+    assert_eq!(run.cx.tickets.len(), 1, "the function is replayed");
+}
+
+#[test]
+#[should_panic(expected = "the run sleeps for an hour")]
+fn time_ahead_of_the_log_is_found() {
+    KnownBug::put_back(Some(KnownBug::OfWorkflows(WorkflowBug::FinishAheadOfLog)));
+    time_of_a_run_stays_with_the_log();
+}
+
 // Goal: of a signal and its timeout, the first in the log wins, and a late signal stays unread.
 #[test]
 fn log_decides_between_signal_and_timeout() {

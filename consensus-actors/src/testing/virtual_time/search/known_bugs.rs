@@ -187,6 +187,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::PartsConfirmThemselves => false,
         // The operator adds only nodes of the current release, so a scenario shows this one.
         KnownBug::OutdatedNodeJoins => false,
+        // No simulated node comes back without its disk, so a test of the peer table shows this one.
+        KnownBug::IncarnationNotAwaited => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.
