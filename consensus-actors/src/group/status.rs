@@ -354,8 +354,12 @@ impl GroupStatus {
         *lock(&self.release) = release;
     }
 
+    /// Returns the releases of the present members.
     pub(crate) fn release(&self) -> ReleaseStatus {
+        let membership = self.membership();
         let mut release = lock(&self.release).clone();
+        release.members.retain(|node, _| membership.is_member(*node));
+        release.stopped_on.retain(|node| membership.is_member(*node));
         if self.is_hanging.load(Ordering::Relaxed) {
             release.stopped = Some(HANGS.to_owned());
         }

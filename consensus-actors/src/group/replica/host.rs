@@ -1,6 +1,7 @@
 //! Runs a group's server: it passes mail to the server, and carries out the effects.
 
 use std::{
+    collections::BTreeSet,
     io, mem,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -938,16 +939,20 @@ impl ReplicaHost {
         }
         let release_of =
             |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
+        // A change of members is not published, so this includes the peers that may become members.
+        let heard_peers =
+            peer_table.peer_ids().into_iter().filter(|peer| releases.of(*peer).is_some());
+        let nodes = BTreeSet::from_iter(membership.members().chain(heard_peers).chain([*node]));
         group_status.set_release(ReleaseStatus {
             versions,
             program: self.replica().program().version(),
-            members: membership
-                .members()
-                .map(|member| (member, release_of(member).map(Release::versions)))
+            members: nodes
+                .iter()
+                .map(|member| (*member, release_of(*member).map(Release::versions)))
                 .collect(),
             stopped: self.server.stop_reason(),
-            stopped_on: membership
-                .members()
+            stopped_on: nodes
+                .into_iter()
                 .filter(|member| releases.of(*member).is_some_and(Release::is_stopped))
                 .collect(),
         });
