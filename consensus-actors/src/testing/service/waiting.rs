@@ -14,6 +14,9 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const RAISE_TIME_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// A leader starts a singleton within this time, which includes its pause of a second after a run.
+const SINGLETON_START_MAX: Duration = Duration::from_millis(1_500);
+
 /// How many pieces of unfinished work a failure names.
 const NAMED_MAX: usize = 8;
 
@@ -167,6 +170,10 @@ impl World {
         self.record("test", format!("advance by {}", humantime::format_duration(duration)));
         self.recover().await;
         let end = self.wall() + duration;
+        // The nodes stand still while time is skipped, so a singleton could not start then.
+        if self.has_singletons() {
+            sleep(SINGLETON_START_MAX.min(duration)).await;
+        }
         let mut timer_stops = Stops::new(EXACT_STOPS_FOR_TIMERS, duration);
         let mut sleep_stops = Stops::new(EXACT_STOPS_FOR_SLEEPS, duration);
         let mut short_sleeps = 0;
@@ -197,6 +204,11 @@ impl World {
             let stops = if is_for_sleep { &mut sleep_stops } else { &mut timer_stops };
             stops.count(self.wall());
         }
+    }
+
+    fn has_singletons(&self) -> bool {
+        let mut groups = self.shared().into_iter().flat_map(|node| node.groups.all().into_values());
+        groups.any(|group| group.log.status.has_singletons())
     }
 
     /// Moves the clocks to `until`, while the nodes' own time stands still. If a program becomes
