@@ -589,7 +589,7 @@ pub(super) async fn call(
             identity.peer_table.add_reported_peers(peers);
             identity.features.record_features(peer, &features);
             identity.disk_check.record_features(peer, &features);
-            Ok(())
+            identity.peer_table.await_stored_incarnation(peer).await.map_err(PeerRejection::into_io)
         }
         Welcome::Refused { reason, cause, restore, restored_at, refuser, .. } => {
             let cause = identity.weigh_refusal(cause, refuser);
@@ -743,7 +743,11 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     let incarnation = Some(hello.incarnation);
     let is_relayed = hello.relay.is_some();
     let has_other_founders = identity.check_founders(peer, &hello.founders).is_err();
-    let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
+    let mut checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
+    let process = identity.reports.disks().process_of(peer);
+    if checked.is_ok() && wish == Wish::Link {
+        checked = identity.peer_table.await_stored_incarnation(peer).await;
+    }
     // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once
     // more.
     let is_unexpected = |refusal: &&PeerRejection| match refusal.cause {
@@ -768,7 +772,6 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     match wish {
         Wish::Link => {
             identity.features.record_features(peer, &named);
-            let process = identity.reports.disks().process_of(peer);
             let proofs = identity.proofs_for(peer);
             let accepted = Welcome::Accepted {
                 incarnation: identity.incarnation,

@@ -52,7 +52,9 @@ pub(super) struct DataDirectory {
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityStore {
     path: DiskPath,
+    /// What is durable. This is never locked during a write, so readers do not wait for the disk.
     identity_file: Arc<Mutex<IdentityFile>>,
+    turn_to_write: Arc<Mutex<()>>,
 }
 
 impl DataDirectory {
@@ -131,6 +133,7 @@ impl DataDirectory {
         let shared = IdentityStore {
             path: path.clone(),
             identity_file: Arc::new(Mutex::new(identity_file)),
+            turn_to_write: Arc::default(),
         };
         Ok(Self { shared, previous_address, _lock: lock })
     }
@@ -175,14 +178,21 @@ impl IdentityStore {
         lock(&self.identity_file).groups.get(group).cloned().unwrap_or_default()
     }
 
-    /// Makes a change durable.
-    pub(super) fn change(&self, change: impl FnOnce(&mut IdentityFile)) -> io::Result<()> {
-        let mut identity_file = lock(&self.identity_file);
-        let mut changed = identity_file.clone();
-        change(&mut changed);
-        if *identity_file != changed {
+    /// Makes a change durable. One that is already stored does not wait for another thread's write.
+    pub(super) fn change(&self, change: impl Fn(&mut IdentityFile)) -> io::Result<()> {
+        let changed_file = || {
+            let stored = lock(&self.identity_file);
+            let mut changed = stored.clone();
+            change(&mut changed);
+            (*stored != changed).then_some(changed)
+        };
+        if changed_file().is_none() {
+            return Ok(());
+        }
+        let _turn = lock(&self.turn_to_write);
+        if let Some(changed) = changed_file() {
             replace_vital_json(&self.path, IDENTITY, &changed)?;
-            *identity_file = changed;
+            *lock(&self.identity_file) = changed;
         }
         Ok(())
     }
@@ -206,20 +216,21 @@ impl SeedStore for IdentityStore {
 }
 
 impl Store for DataDirectory {
-    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
-        let peers = peers.iter().map(|(node, peer)| (*node, peer.clone().into())).collect();
-        self.shared.change(|identity_file| identity_file.peers = peers)
+    fn store(&self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
+        self.shared.change(|file| {
+            file.peers = peers.iter().map(|(node, peer)| (*node, peer.clone().into())).collect();
+        })
     }
 
-    fn retire(&mut self, reason: &str) -> io::Result<()> {
+    fn retire(&self, reason: &str) -> io::Result<()> {
         self.shared.change(|identity_file| identity_file.retire(reason))
     }
 
-    fn require_newer_release(&mut self) -> io::Result<()> {
+    fn require_newer_release(&self) -> io::Result<()> {
         self.shared.change(IdentityFile::require_newer_release)
     }
 
-    fn try_allow_chained_rows(&mut self, is_due: bool) -> bool {
+    fn try_allow_chained_rows(&self, is_due: bool) -> bool {
         let is_recorded = lock(&self.shared.identity_file).has_chained_rows();
         is_recorded || (is_due && self.shared.change(IdentityFile::set_has_chained_rows).is_ok())
     }

@@ -93,7 +93,7 @@ impl PeerDiskFile {
     }
 
     /// Writes what this node learns about the peers' disks, until the thread ends. The thread must
-    /// do nothing else, so that a disk that stalls delays no message.
+    /// only write files, so that a disk that stalls delays no message.
     pub(in crate::node) fn store_changes_on(mut self, thread: &Thread, disks: Disks) {
         thread.spawn(async move {
             let mut has_failed = false;

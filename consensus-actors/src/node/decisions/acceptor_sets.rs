@@ -237,11 +237,14 @@ pub(in crate::node) async fn follow_acceptors(
     // The directory's records replace those of the ended sets, so they are written first.
     node.records.flush().await;
     let first_open = state.acceptors().first_open();
-    let stored =
-        directory.store.change(|file| file.first_open_set = file.first_open_set.max(first_open));
-    stored.map_err(|error| {
-        Error::new(Code::Disk, format!("cannot record the change of acceptors: {error}"))
-    })?;
+    if directory.store.read().first_open_set < first_open {
+        let store = directory.store.clone();
+        let write =
+            move || store.change(|file| file.first_open_set = file.first_open_set.max(first_open));
+        node.surroundings.platform.unblock(write).await.map_err(|error| {
+            Error::new(Code::Disk, format!("cannot record the change of acceptors: {error}"))
+        })?;
+    }
     let state = Arc::clone(state);
     on_actor(node, move |actor| actor.update_acceptors(state)).await
 }

@@ -217,8 +217,8 @@ impl QuorumReports {
             return Ok(());
         }
         store.change(|file| {
-            for (group, reports) in differing {
-                file.groups.entry(group).or_default().phase1_of_peers = reports;
+            for (group, reports) in &differing {
+                file.groups.entry(group.clone()).or_default().phase1_of_peers = reports.clone();
             }
         })
     }

@@ -350,6 +350,7 @@ impl Start {
         tasks.extend(spawn_upkeep(&shared, opened.previous_address));
         let disks = shared.identity.reports.disks().clone();
         opened.peer_disk_file.store_changes_on(&threads.peers, disks);
+        threads.peers.spawn(shared.identity.peer_table.clone().store_changes());
 
         let (stop, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel();

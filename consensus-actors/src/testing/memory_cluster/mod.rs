@@ -291,11 +291,11 @@ fn node_deps(
 pub(crate) struct NoStore;
 
 impl Store for NoStore {
-    fn store(&mut self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         Ok(())
     }
 
-    fn retire(&mut self, _: &str) -> io::Result<()> {
+    fn retire(&self, _: &str) -> io::Result<()> {
         Ok(())
     }
 }

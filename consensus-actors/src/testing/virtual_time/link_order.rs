@@ -35,6 +35,7 @@ fn identity(node: u64, peer: u64) -> Identity {
     let [node, peer] = [node, peer].map(|number| NodeId::new(number).expect("positive"));
     let peers = SortedMap::from([(peer, Peer::default())]);
     let peer_table = PeerTable::new(node, true, peers, Box::new(NoStore));
+    tokio::spawn(peer_table.clone().store_changes());
     let failure_detector = FailureDetector::new(Duration::from_secs(5));
     let reports =
         Reports::new(NodeClock::start(Arc::new(MachineTimeSource)), Arc::default(), disks());

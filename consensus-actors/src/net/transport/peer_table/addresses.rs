@@ -80,7 +80,7 @@ impl PeerTable {
         {
             tracing::info!(node = %self.0.node, peer = %node, %address, "the peer has a new address");
             address.clone_into(&mut peer.address);
-            inner.store_peers(self.0.node);
+            self.0.storing.request_write();
             self.0.changed.notify_one();
         }
     }

@@ -6,10 +6,10 @@
 
 mod addresses;
 mod standing;
+mod storing;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
@@ -17,6 +17,8 @@ use std::{
 use consensus_core::{GroupId, Membership, NodeId, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 pub(crate) use standing::Standing;
+pub(crate) use storing::Store;
+use storing::Storing;
 use tokio::{sync::Notify, time::Instant};
 
 use super::peer_rejection::{Cause, PeerRejection};
@@ -53,39 +55,6 @@ pub(crate) struct Peer {
     pub(crate) removed: bool,
 }
 
-/// Stores the peer table, so that it survives restarts.
-pub(crate) trait Store: Send {
-    /// Makes the table of all peers durable.
-    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()>;
-
-    /// Makes durable that this node must never take part again with this data directory, and why.
-    fn retire(&mut self, reason: &str) -> io::Result<()>;
-
-    /// Makes durable that the first release must not use this data directory any more.
-    fn require_newer_release(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// Returns whether files of rows may have format 2. If `is_due`, first makes durable that
-    /// releases without that format must not use this data directory any more.
-    fn try_allow_chained_rows(&mut self, _is_due: bool) -> bool {
-        false
-    }
-}
-
-/// The store of a node that has ended.
-struct Closed;
-
-impl Store for Closed {
-    fn store(&mut self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
-        Err(io::Error::other("the node has ended"))
-    }
-
-    fn retire(&mut self, _: &str) -> io::Result<()> {
-        Err(io::Error::other("the node has ended"))
-    }
-}
-
 /// What one node reports about another to a third.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PeerInfo {
@@ -119,6 +88,7 @@ pub(crate) struct PeerTable(Arc<Shared>);
 struct Shared {
     node: NodeId,
     inner: Mutex<Inner>,
+    storing: Storing,
     /// Notifies that a node was added or removed, or has another address.
     changed: Notify,
     /// Notifies that an unknown node called. Other nodes may know it.
@@ -133,7 +103,6 @@ type Readiness = Box<dyn Fn(Option<&str>) -> Option<String> + Send + Sync>;
 
 struct Inner {
     peers: SortedMap<NodeId, Peer>,
-    store: Box<dyn Store>,
     memberships: SortedMap<GroupId, Membership>,
     /// The regions. Their members say nothing about those of the cluster.
     regions: BTreeSet<GroupId>,
@@ -161,11 +130,6 @@ struct Inner {
 }
 
 impl PeerTable {
-    /// Releases the store. The node has ended, and another one may use its data directory.
-    pub(crate) fn close(&self) {
-        lock(&self.0.inner).store = Box::new(Closed);
-    }
-
     /// Creates the peer table of `node`. `was_member` is false if the node was started to join a
     /// cluster, and has not been added yet.
     pub(crate) fn new(
@@ -174,9 +138,9 @@ impl PeerTable {
         peers: SortedMap<NodeId, Peer>,
         store: Box<dyn Store>,
     ) -> Self {
+        let storing = Storing::new(store, peers.clone());
         let inner = Inner {
             peers,
-            store,
             memberships: SortedMap::new(),
             regions: BTreeSet::new(),
             protocols: BTreeMap::new(),
@@ -198,6 +162,7 @@ impl PeerTable {
         Self(Arc::new(Shared {
             node,
             inner: Mutex::new(inner),
+            storing,
             changed,
             unknown_caller,
             readiness: OnceLock::new(),
@@ -254,7 +219,7 @@ impl PeerTable {
     /// Checks whether a caller is accepted as a member.
     pub(super) fn check_member(&self, caller: &Claim) -> Result<(), PeerRejection> {
         let mut inner = lock(&self.0.inner);
-        let checked = inner.check_incarnation(self.0.node, caller.node, caller.incarnation);
+        let checked = inner.check_incarnation(&self.0, caller.node, caller.incarnation);
         if checked.as_ref().is_err_and(|refusal| refusal.cause == Cause::Unknown) {
             inner.remember_applicant(self.0.node, caller);
             self.0.unknown_caller.notify_one();
@@ -265,12 +230,14 @@ impl PeerTable {
     /// Excludes this node from its cluster for good, because a peer reports that the node's disk
     /// has lost something.
     pub(super) fn retire(&self, reason: &str) {
+        // The store is always locked before the table.
+        let store = self.0.storing.store();
         let mut inner = lock(&self.0.inner);
         if inner.retired.is_some() {
             return;
         }
         inner.retired = Some(reason.to_owned());
-        let stored = inner.store.retire(reason);
+        let stored = store.retire(reason);
         drop(inner);
         tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
         if let Err(error) = stored {
@@ -283,14 +250,14 @@ impl PeerTable {
 
     /// Records that a group of this node uses rules that the first release does not know.
     pub(crate) fn require_newer_release(&self) {
-        if let Err(error) = lock(&self.0.inner).store.require_newer_release() {
+        if let Err(error) = self.0.storing.store().require_newer_release() {
             tracing::error!(node = %self.0.node, %error, "cannot store which release is required");
         }
     }
 
     /// See [`Store::try_allow_chained_rows`].
     pub(crate) fn try_allow_chained_rows(&self, is_due: bool) -> bool {
-        lock(&self.0.inner).store.try_allow_chained_rows(is_due)
+        self.0.storing.store().try_allow_chained_rows(is_due)
     }
 
     /// Records that this node was excluded from its cluster before it was restarted.
@@ -302,7 +269,7 @@ impl PeerTable {
     /// Records a caller that is not a member. Returns an error if it must not become one.
     pub(super) fn check_applicant(&self, caller: &Claim) -> Result<(), PeerRejection> {
         let mut inner = lock(&self.0.inner);
-        match inner.check_incarnation(self.0.node, caller.node, caller.incarnation) {
+        match inner.check_incarnation(&self.0, caller.node, caller.incarnation) {
             Err(refusal) if refusal.cause == Cause::Unknown => {}
             checked => return checked,
         }
@@ -351,7 +318,7 @@ impl PeerTable {
             peer.incarnation = peer.incarnation.or(incarnation);
         }
         if inner.peers != before {
-            inner.store_peers(self.0.node);
+            self.0.storing.request_write();
             self.0.changed.notify_one();
         }
         drop(inner);
@@ -439,7 +406,7 @@ impl PeerTable {
         inner.update_removed();
         let now = inner.standing(self.0.node);
         if inner.peers != before {
-            inner.store_peers(self.0.node);
+            self.0.storing.request_write();
         }
         if inner.peers != before || now != standing {
             self.0.changed.notify_one();
@@ -577,10 +544,11 @@ pub(super) fn are_most_voters(nodes: &BTreeSet<NodeId>, members: &Membership) ->
 impl Inner {
     fn check_incarnation(
         &mut self,
-        here: NodeId,
+        table: &Shared,
         node: NodeId,
         incarnation: u128,
     ) -> Result<(), PeerRejection> {
+        let here = table.node;
         let peer = if node == here { None } else { self.peers.get(&node) };
         let Some(peer) = peer else {
             let reason = format!(
@@ -614,14 +582,8 @@ impl Inner {
                 Err(PeerRejection::new(Cause::Wiped, reason))
             }
             None => {
-                let mut peers = self.peers.clone();
-                peers.entry(node).or_default().incarnation = Some(incarnation);
-                let stored = self.store.store(&peers);
-                stored.map_err(|error| {
-                    let reason = format!("cannot store the incarnation of {node}: {error}");
-                    PeerRejection::new(Cause::Mistaken, reason)
-                })?;
-                self.peers = peers;
+                self.peers.entry(node).or_default().incarnation = Some(incarnation);
+                table.storing.request_write();
                 Ok(())
             }
         }
@@ -698,14 +660,6 @@ impl Inner {
         self.with_other_protocol.iter().any(|(group, peers)| {
             self.memberships.get(group).is_some_and(|members| are_most_voters(peers, members))
         })
-    }
-
-    /// Makes the table durable. A failure breaks no promise, since what is lost will be learnt
-    /// again.
-    fn store_peers(&mut self, here: NodeId) {
-        if let Err(error) = self.store.store(&self.peers) {
-            tracing::warn!(node = %here, %error, "cannot store the peer table");
-        }
     }
 }
 

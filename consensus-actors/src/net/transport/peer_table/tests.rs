@@ -1,20 +1,23 @@
 //! Tests of what a peer table learns, and which nodes it refuses.
 
+use std::io;
+
 use consensus_core::{Change, Members};
 
 use super::*;
+use crate::base::known_bugs::KnownBug;
 
 /// The table that was stored last.
 #[derive(Clone, Default)]
 struct RecordingStore(Arc<Mutex<SortedMap<NodeId, Peer>>>);
 
 impl Store for RecordingStore {
-    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         lock(&self.0).clone_from(peers);
         Ok(())
     }
 
-    fn retire(&mut self, _: &str) -> io::Result<()> {
+    fn retire(&self, _: &str) -> io::Result<()> {
         Ok(())
     }
 }
@@ -59,6 +62,7 @@ fn reported_addresses_replace_repeated_ones() {
     accept(&peer_table, &claim(2, 22, "b:9")).expect("it is a member");
     peer_table.update_membership(GroupId(1), &membership);
     assert_eq!(address(&peer_table, 2).as_deref(), Some("b:9"));
+    peer_table.close();
     assert_eq!(lock(&store.0)[&node(2)].address, "b:9", "it is durable");
     let moved = membership.with_contact(node(2), "b:10");
     peer_table.update_membership(GroupId(1), &moved);
@@ -93,6 +97,7 @@ fn removed_nodes_stay_removed() {
     assert_eq!(refused.cause, Cause::Removed);
     let refused = peer_table.check_applicant(&claim(3, 34, "c:3")).expect_err("nor as a new node");
     assert_eq!(refused.cause, Cause::Removed);
+    peer_table.close();
     let peers = lock(&store.0).clone();
     let later = PeerTable::new(node(1), true, peers, Box::new(RecordingStore::default()));
     assert!(accept(&later, &claim(3, 33, "c:3")).is_err(), "after a restart, too");
@@ -150,4 +155,27 @@ fn standing_depends_on_groups_and_peers() {
     assert!(!joining.record_refusal(node(2), &theirs), "it is no news");
     joining.record_connected(node(2), "b:2");
     assert_eq!(joining.standing(), Standing::Member);
+}
+
+// Goal: a peer is accepted once its incarnation is durable, and refused if that cannot be stored.
+#[tokio::test]
+async fn first_contact_waits_for_the_store() {
+    let (peer_table, store, _) = three_nodes();
+    tokio::spawn(peer_table.clone().store_changes());
+    accept(&peer_table, &claim(2, 22, "b:2")).expect("it is a member");
+    peer_table.await_stored_incarnation(node(2)).await.expect("the store works");
+    let stored = lock(&store.0).get(&node(2)).and_then(|peer| peer.incarnation);
+    assert_eq!(stored, Some(22), "a restart would forget the incarnation");
+
+    peer_table.close();
+    accept(&peer_table, &claim(3, 33, "c:3")).expect("it is a member");
+    peer_table.await_stored_incarnation(node(3)).await.expect_err("the store fails");
+    peer_table.await_stored_incarnation(node(2)).await.expect("it needs no write");
+}
+
+#[test]
+#[should_panic(expected = "a restart would forget the incarnation")]
+fn hasty_first_contact_is_found() {
+    KnownBug::put_back(Some(KnownBug::IncarnationNotAwaited));
+    first_contact_waits_for_the_store();
 }

@@ -62,6 +62,15 @@ fn page_on(service: &Service, node: u64) -> PageClient {
     service.running(node).handles.pages.expect("the plan has pages").at("home".to_owned())
 }
 
+/// Returns an external client of a page that has no visits yet. It calls `node` first.
+async fn connect_to_page(service: &Service, node: u64) -> PageClient {
+    let machine = client_machine(1);
+    service.machines.add(machine);
+    let connecting = PageClient::connect([address(node).to_string()], "pages");
+    let pages = connecting.within(service.machines.surroundings(machine)).family().await;
+    pages.expect("the node accepts clients").at("news".to_owned())
+}
+
 async fn ask<T: 'static>(
     service: &Service,
     node: u64,
@@ -302,13 +311,60 @@ fn eventual_client_leaves_a_witness() {
         let service = Rc::clone(&stage.service);
         let add = stage.operator.start_joining(service.setup(1), MemberRole::Witness);
         stage.operator.change_members(add).await;
-        let machine = client_machine(1);
-        service.machines.add(machine);
-        let connecting = PageClient::connect([address(3).to_string()], "pages");
-        let pages = connecting.within(service.machines.surroundings(machine)).family().await;
-        let page = pages.expect("the witness accepts clients").at("home".to_owned());
+        let page = connect_to_page(&service, 3).await;
         let totals = join_all((0..3).map(async |_| page.visit().await)).await;
         assert_eq!(totals, [Ok(1), Ok(2), Ok(3)]);
+    });
+}
+
+// Goal: the client of an eventual family leaves a node whose disk is full.
+#[test]
+fn eventual_client_leaves_a_full_disk() {
+    operate(eventual_plan(3), async |stage| {
+        let service = Rc::clone(&stage.service);
+        service.machines.disk(3).set_full(true);
+        let mut visits = 0;
+        while page_on(&service, 3).visit().await.err().map(|error| error.code())
+            != Some(Code::StorageFull)
+        {
+            visits += 1;
+            assert!(visits < 10_000, "the journal still has room");
+        }
+        assert_eq!(connect_to_page(&service, 3).await.visit().await, Ok(1));
+    });
+}
+
+// Goal: a node whose disk stalls is not blocked by the addition of a member.
+#[test]
+fn stalled_disk_blocks_no_actor_during_a_change() {
+    operate(Plan { threads: 1, ..eventual_plan(3) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        sleep(Duration::from_secs(3)).await;
+        service.machines.disk(3).set_sync_delay(Duration::from_secs(10));
+        let add = stage.operator.start_joining(service.setup(1), MemberRole::Learner);
+        complete_at(&service, 1, &add).await;
+        let stalled = service.running(3);
+        eventually("the first contact", async || {
+            let peers = stalled.shared().identity.peer_table.peers();
+            peers.get(&node_id(4)).and_then(|peer| peer.incarnation).ok_or_else(String::new)
+        })
+        .await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(stalled.process.run_state.paused_time(), Duration::ZERO);
+    });
+}
+
+// Goal: the status has the versions of the present members, so that `doctor` blames no removed node.
+#[test]
+fn versions_are_those_of_the_present_members() {
+    operate(Plan::lean(3), async |stage| {
+        stage.replace(3, 1).await;
+        eventually("the versions", async || {
+            let status = ask(&stage.service, 1, async |node| describe_node(&node)).await;
+            let nodes = Vec::from_iter(status.groups[0].versions.keys().copied());
+            if nodes == [1, 2, 4] { Ok(()) } else { Err(format!("{nodes:?}")) }
+        })
+        .await;
     });
 }
 

@@ -247,7 +247,7 @@ fn transfer_follows_its_predecessor() {
         };
         let different = time_of("first", 60).await;
         let same = time_of("second", 1).await;
-        assert!(same < different * 5 / 4, "one payee takes {same:?} instead of {different:?}");
+        assert!(same < different * 11 / 10, "one payee takes {same:?} instead of {different:?}");
     });
 }
 
