@@ -4,7 +4,10 @@
 //! made slow calls any quicker. That all calls of a round take equally long proves nothing, because
 //! they may have shared one batch.
 
+use std::time::Duration;
+
 use super::{round::Round, window::CALLS_MIN};
+use crate::base::time::Time;
 
 /// While calls are refused, the estimate loses this part of itself in each round.
 const AGING_DIVISOR: u64 = 16;
@@ -24,6 +27,8 @@ pub(super) struct BaseLatency {
 struct Peak {
     load: u64,
     latency: u64,
+    /// About when the last call at this load has ended.
+    lasted_until: Time,
     /// The latency of the quickest round since then.
     lowest_since: u64,
 }
@@ -67,9 +72,19 @@ impl BaseLatency {
 
     fn compare_with_peak(&mut self, round: &Round, target: u64) {
         let latency = round.mean_latency();
-        let present = Peak { load: round.highest_load, latency, lowest_since: latency };
+        let lasted_until = round.latest_start + Duration::from_micros(latency);
+        let present =
+            Peak { load: round.highest_load, latency, lasted_until, lowest_since: latency };
         let Some(peak) = &mut self.peak else { return self.peak = Some(present) };
         peak.lowest_since = peak.lowest_since.min(latency);
+        // A queue takes some rounds to build up, so the first slow round understates it.
+        if 8 * present.load >= 7 * peak.load {
+            peak.latency = peak.latency.max(latency);
+            peak.lasted_until = present.lasted_until;
+        } else if round.latest_start < peak.lasted_until {
+            // These calls have waited behind those of the peak, so they prove nothing.
+            return;
+        }
         let least_load = CALLS_MIN * round.mean_cost();
         let has_halved = 2 * present.load <= peak.load;
         let is_slower = 4 * present.latency > 5 * peak.latency;
@@ -92,5 +107,43 @@ impl BaseLatency {
         if is_proven || is_outdated || !may_fall_further {
             self.peak = Some(present);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{Ending, window::Share},
+        *,
+    };
+
+    const TARGET: u64 = 100_000;
+
+    /// Returns the estimate in ms. Each round is given as its start in ms, load, and latency in ms.
+    fn estimate_after(rounds: &[(u64, u32, u64)]) -> u64 {
+        let mut base_latency = BaseLatency::default();
+        for &(start_ms, load, latency_ms) in rounds {
+            let started = Time::default() + Duration::from_millis(start_ms);
+            let share = Share { started, load, timeout_ms: 10_000, cost: 1 };
+            let mut round = Round::default();
+            round.begin(1, started);
+            round.add(share, latency_ms * 1_000, Ending::Served);
+            base_latency.learn(&round, TARGET, false, true);
+        }
+        base_latency.get() / 1_000
+    }
+
+    // Goal: half of the load is compared with the slowest round of the peak, not with its first.
+    #[test]
+    fn growing_queue_is_no_base_latency() {
+        assert_eq!(estimate_after(&[(0, 390, 700), (700, 380, 700), (2_000, 190, 600)]), 600);
+        assert_eq!(estimate_after(&[(0, 390, 700), (700, 380, 1_000), (2_000, 190, 600)]), 0);
+    }
+
+    // Goal: slow calls prove nothing if they have started while those of the peak still ran.
+    #[test]
+    fn wait_behind_the_peak_is_no_base_latency() {
+        assert_eq!(estimate_after(&[(0, 400, 2_200), (2_500, 110, 2_000)]), 2_000);
+        assert_eq!(estimate_after(&[(0, 400, 2_200), (1_000, 110, 2_000)]), 0);
     }
 }

@@ -11,7 +11,7 @@ pub(super) struct Round {
     pub(super) highest_load: u64,
     /// How many calls have ended after one that had started much later.
     overtaken: u64,
-    latest_start: Time,
+    pub(super) latest_start: Time,
     pub(super) lowest_latency: u64,
     pub(super) cost: u64,
     loads: u64,
