@@ -939,7 +939,8 @@ impl ReplicaHost {
         }
         let release_of =
             |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
-        // A change of members is not published, so this includes the peers that may become members.
+        // The replica is not told when the members change. So it also publishes the peers that may
+        // become members, and `GroupStatus::release` picks the present ones.
         let heard_peers =
             peer_table.peer_ids().into_iter().filter(|peer| releases.of(*peer).is_some());
         let nodes = BTreeSet::from_iter(membership.members().chain(heard_peers).chain([*node]));

@@ -27,7 +27,7 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The pause before a task that has ended starts again.
-const RESTART_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const RESTART_AFTER: Duration = Duration::from_secs(1);
 
 /// The token of one run of a singleton. Each run has a higher one than all runs before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

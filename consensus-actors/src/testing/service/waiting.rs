@@ -6,7 +6,10 @@ use consensus_core::WallTime;
 use tokio::time::{Instant, sleep};
 
 use super::{options::Allowed, programs::TURN, world::World};
-use crate::{node::health::readiness::unready_reason, testing::pending_work};
+use crate::{
+    node::{extensions::singletons, health::readiness::unready_reason},
+    testing::pending_work,
+};
 
 /// How long a cluster without faults may make no progress. A sink that has failed is called
 /// again within 30 s.
@@ -14,8 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const RAISE_TIME_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// A leader starts a singleton within this time, which includes its pause of a second after a run.
-const SINGLETON_START_MAX: Duration = Duration::from_millis(1_500);
+/// A leader starts a singleton within this time, which includes its pause after a run.
+const SINGLETON_START_MAX: Duration =
+    singletons::RESTART_AFTER.saturating_add(Duration::from_millis(500));
 
 /// How many pieces of unfinished work a failure names.
 const NAMED_MAX: usize = 8;
