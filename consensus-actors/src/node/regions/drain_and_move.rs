@@ -203,7 +203,11 @@ pub(crate) async fn drain(
     } else if others < wanted {
         format!(", and {others} nodes are left for each region")
     } else if moving == 0 && !is_preview {
-        "; if none moves, see `doctor`".to_owned()
+        // The other nodes may have filled up since the drain began. It goes on once they have room.
+        match check_room(&describe_regions(node, None), drained.number(), wanted) {
+            Ok(()) => "; if none moves, see `doctor`".to_owned(),
+            Err(lack_of_room) => format!(", but {}", lack_of_room.message()),
+        }
     } else {
         String::new()
     };

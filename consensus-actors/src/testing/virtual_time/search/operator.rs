@@ -409,9 +409,15 @@ impl Operator {
             return if is_rotating { Err("a key is not rotated yet".to_owned()) } else { Ok(()) };
         };
         let progress = self.request_change(&change).await;
-        let progress = progress.map_err(|error| format!("{change}: {error}"))?;
-        if !progress.done {
-            return Err(format!("{change}: {}", progress.effect));
+        let obstacle = match progress {
+            Ok(progress) => (!progress.done).then_some(progress.effect),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(obstacle) = obstacle {
+            if obstacle.contains("raise `regions.capacity`") {
+                self.raise_capacity_for(&change).await;
+            }
+            return Err(format!("{change}: {obstacle}"));
         }
         tracing::info!(target: "operator", "{change} is done");
         self.service.machines.count(match &change {
@@ -431,6 +437,25 @@ impl Operator {
         self.change = self.next_change.take();
         self.past_changes.push(change);
         self.change.as_ref().map_or(Ok(()), |next| Err(format!("{next} is not done")))
+    }
+
+    /// Gives the small node more room, but only if every region needs that node after a change.
+    /// In a larger cluster, the driver must find room by itself.
+    async fn raise_capacity_for(&self, change: &MembershipRequest) {
+        let mut voters = self.service.nodes();
+        voters.retain(|node| !self.non_voters.contains(node));
+        voters.retain(|node| change.removed_member() != Some(node_id(*node)));
+        // The node of a change that waits for its turn is no member yet.
+        let waiting = self.next_change.as_ref().and_then(MembershipRequest::new_node);
+        voters.retain(|node| waiting.is_none_or(|(waiting, _)| waiting != node_id(*node)));
+        if let Some(small) = self.service.small_node()
+            && voters.contains(&small)
+            && voters.len() <= NODES_MIN
+            && !self.service.setup(small).has_raised_capacity
+        {
+            tracing::info!(target: "operator", "raises the capacity of node {small}");
+            self.service.reconfigure(small, |setup| setup.has_raised_capacity = true).await;
+        }
     }
 
     /// Returns whether the node has no replicas any more.

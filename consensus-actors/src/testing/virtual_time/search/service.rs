@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// The room for regions on a small node.
-const SMALL_CAPACITY: u64 = 30_000;
+pub(super) const SMALL_CAPACITY: u64 = 30_000;
 
 /// The length of a lean node's journal files. It is short, so that a full disk is noticed, and still
 /// longer than what a follower may lack.
@@ -52,6 +52,8 @@ pub(super) struct Setup {
     pub(super) sharding: Sharding,
     pub(super) release: Release,
     pub(super) wrong_setting: Option<WrongSetting>,
+    /// Whether the small node of the plan has been given as much room as the others.
+    pub(super) has_raised_capacity: bool,
 }
 
 /// A node whose program has hosted everything.
@@ -108,6 +110,7 @@ impl Service {
             join: Vec::new(),
             sharding: plan.sharding,
             wrong_setting: None,
+            has_raised_capacity: false,
             release: Release {
                 protocol: plan.protocol,
                 is_outdated: plan.begins_outdated,
@@ -172,7 +175,13 @@ impl Service {
             setups: RefCell::default(),
             hosts: RefCell::default(),
         };
-        let setup = Setup { join: Vec::new(), sharding, release, wrong_setting: None };
+        let setup = Setup {
+            join: Vec::new(),
+            sharding,
+            release,
+            wrong_setting: None,
+            has_raised_capacity: false,
+        };
         successor.start_founders(&setup, &self.owners.borrow(), prepare)
     }
 
@@ -288,6 +297,11 @@ impl Service {
         self.plan.liar.filter(|liar| self.nodes().contains(liar))
     }
 
+    /// Returns the founder that begins with little room for regions.
+    pub(super) fn small_node(&self) -> Option<u64> {
+        self.founders.last().copied().filter(|_| self.plan.has_small_node)
+    }
+
     pub(super) fn has_keys(&self) -> bool {
         self.plan.protocol == Protocol::Pbft || !self.plan.key_mistakes.is_empty()
     }
@@ -339,7 +353,7 @@ impl Service {
         if let Some(bytes) = plan.storage_memory {
             builder = builder.set(&table::STORAGE_MEMORY, Size(bytes));
         }
-        let is_small = plan.has_small_node && Some(&node) == self.founders.last();
+        let is_small = self.small_node() == Some(node) && !setup.has_raised_capacity;
         let command = COMMAND_BYTES as u64;
         builder
             .decisions_protocol(plan.decisions)

@@ -19,6 +19,7 @@ use crate::{
             changes,
             request::{MemberRole, MembershipRequest},
         },
+        regions::{drain_and_move::move_replica, summary::describe_regions},
     },
     testing::virtual_time::{
         faults::Cluster,
@@ -27,12 +28,13 @@ use crate::{
         platform::spawn,
         search::{
             absence::replace_running_node,
+            callers,
             divergence::update,
             operator::{Action, Operator},
             plan::Plan,
             program::{NAMES, PageClient},
             rest::{await_service, eventually},
-            service::{Service, node_id},
+            service::{SMALL_CAPACITY, Service, node_id},
         },
     },
 };
@@ -280,6 +282,51 @@ fn margin_names_the_weakest_region() {
     operate(Plan { sharding: Sharding::Hash, keys: 1, ..Plan::calm(6) }, async |stage| {
         let effect = preview(&stage.service, removal(6)).await.expect("it is allowed");
         assert!(effect.contains("has 3 of 3: it survives one more failure"), "{effect}");
+    });
+}
+
+// Goal: a removal says so if the other nodes have filled up meanwhile, and ends once they have room.
+#[test]
+fn removal_names_a_later_lack_of_room() {
+    let plan = Plan {
+        sharding: Sharding::Hash,
+        has_small_node: true,
+        keys: 1,
+        split_bytes: 1 << 20,
+        ..Plan::calm(3)
+    };
+    operate(plan, async |stage| {
+        let service = Rc::clone(&stage.service);
+        stage.add_voter().await;
+        stage.await_regions(|list| !list.regions.is_empty()).await;
+        for region in describe_regions(&service.running(1).shared(), None).regions {
+            eventually("a move off the small node", async || {
+                let name = region.name.clone();
+                let request = async move |node: Arc<Shared>| {
+                    move_replica(&node, &name, node_id(3), node_id(4), false).await
+                };
+                let moved = ask(&service, 2, request).await.map_err(|error| error.to_string())?;
+                if moved.done { Ok(()) } else { Err(moved.effect) }
+            })
+            .await;
+        }
+        stage.pause_driver(true).await;
+        let begun = request_at(&service, 2, &removal(1)).await.expect("the regions still fit");
+        assert!(!begun.done);
+
+        let too_much = 2 * SMALL_CAPACITY as usize;
+        callers::grow(&service, &service.running(2), service.keys()[0], too_much).await;
+        stage.await_regions(|list| list.regions.iter().any(|row| row.bytes > SMALL_CAPACITY)).await;
+        stage.pause_driver(false).await;
+        eventually("the reason", async || {
+            let waiting = request_at(&service, 2, &removal(1)).await.expect("the drain goes on");
+            let has_reason = waiting.effect.contains("no other node has room");
+            if has_reason { Ok(()) } else { Err(waiting.effect) }
+        })
+        .await;
+
+        service.reconfigure(3, |setup| setup.has_raised_capacity = true).await;
+        complete_at(&service, 2, &removal(1)).await;
     });
 }
 
