@@ -4,8 +4,6 @@
 //! made slow calls any quicker. That all calls of a round take equally long proves nothing, because
 //! they may have shared one batch.
 
-use std::time::Duration;
-
 use super::{round::Round, window::CALLS_MIN};
 use crate::base::time::Time;
 
@@ -27,7 +25,7 @@ pub(super) struct BaseLatency {
 struct Peak {
     load: u64,
     latency: u64,
-    /// About when the last call at this load has ended.
+    /// When the last call at this load has ended.
     lasted_until: Time,
     /// The latency of the quickest round since then.
     lowest_since: u64,
@@ -72,7 +70,7 @@ impl BaseLatency {
 
     fn compare_with_peak(&mut self, round: &Round, target: u64) {
         let latency = round.mean_latency();
-        let lasted_until = round.latest_start + Duration::from_micros(latency);
+        let lasted_until = round.highest_load_ended;
         let present =
             Peak { load: round.highest_load, latency, lasted_until, lowest_since: latency };
         let Some(peak) = &mut self.peak else { return self.peak = Some(present) };
@@ -112,6 +110,8 @@ impl BaseLatency {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::{
         super::{Ending, window::Share},
         *,

@@ -199,7 +199,8 @@ impl<T> Lane<T> {
     /// disk of their way at a time, and would stay one batch in each round.
     fn start_waiting(&mut self, now: Time, turns: &mut Vec<Turn<T>>) {
         let latency = self.window.usual_latency();
-        if now >= self.next_part {
+        // Without a running call, nothing would make the host come back for the next part.
+        if now >= self.next_part || self.window.is_unused() {
             self.next_part = now + PART_PAUSE_MAX.min(latency / 4);
             self.cost_of_part = 0;
         }

@@ -138,7 +138,8 @@ impl<T> Gate<T> {
     }
 
     /// Removes the calls whose wait is over. While any wait, the host calls this after the ends of
-    /// other calls, and at each tick.
+    /// other calls, and at each tick. Afterwards, calls wait only if others run. So a host without
+    /// running calls needs no ticks.
     pub fn poll(&mut self, now: Time) -> Vec<Turn<T>> {
         let mut turns = Vec::new();
         if self.waiting_calls == 0 {

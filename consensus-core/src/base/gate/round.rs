@@ -1,5 +1,7 @@
 //! The sums over the calls that have ended in one round of a window. Times are microseconds.
 
+use std::time::Duration;
+
 use super::{Ending, window::Share};
 use crate::base::time::Time;
 
@@ -9,6 +11,8 @@ pub(super) struct Round {
     pub(super) timeouts: u64,
     /// The highest load at which one of the calls has started.
     pub(super) highest_load: u64,
+    /// When the last call that started at this load has ended.
+    pub(super) highest_load_ended: Time,
     /// How many calls have ended after one that had started much later.
     overtaken: u64,
     pub(super) latest_start: Time,
@@ -41,7 +45,10 @@ impl Round {
         self.latencies += latency;
         self.lowest_latency = self.lowest_latency.min(latency);
         self.timeouts_ms += u64::from(share.timeout_ms);
-        self.highest_load = self.highest_load.max(share.load.into());
+        if u64::from(share.load) >= self.highest_load {
+            self.highest_load = share.load.into();
+            self.highest_load_ended = share.started + Duration::from_micros(latency);
+        }
     }
 
     #[inline]

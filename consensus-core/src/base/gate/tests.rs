@@ -312,6 +312,28 @@ fn burst_of_slow_calls_is_not_refused() {
     assert_eq!(served(&seconds), 500, "{seconds:?}");
 }
 
+// Goal: a host that ticks only while calls run empties its queue, even if slow calls become quick.
+#[test]
+fn calls_wait_only_while_others_run() {
+    let timeout = Duration::from_secs(60);
+    let demand =
+        Demand { lane: 0, key: 0, calls_service: false, disk_time_ms: 0, bytes: 0, timeout };
+    let mut gate = Gate::default();
+    for _ in 0..5_000 {
+        gate.enqueue(Time::ZERO, demand, ()).expect("a burst may wait");
+    }
+    let mut now = 0;
+    while gate.waiting() > 0 {
+        let turns = gate.poll(at(now));
+        assert!(!turns.is_empty(), "{} calls wait, and none runs", gate.waiting());
+        now += if now < 1_000 { 200 } else { 1 };
+        for turn in turns {
+            let Turn::Start((), permit, _) = turn else { panic!("a call is refused") };
+            gate.finish(at(now), permit, Ending::Served);
+        }
+    }
+}
+
 // Goal: the memory of waiting calls is bounded, and a full lane leaves some to the next one.
 #[test]
 fn waiting_calls_are_bounded() {
