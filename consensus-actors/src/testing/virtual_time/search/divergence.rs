@@ -85,6 +85,12 @@ pub(super) async fn update(service: &Rc<Service>, updated_early: u64) {
                 let bill = operation(Some(&key_of(meter)), "bill", &[]);
                 send(&host, METERS, bill).await.expect("the cluster serves");
             }
+            // A replica that lags could later get a peer's snapshot, and would then not differ.
+            for group in service.hosts().iter().flat_map(|host| groups(host, METERS)) {
+                if group.has_replica() {
+                    eventually("the bills", async || check_caught_up(&group).await).await;
+                }
+            }
         }
     }
     within(NOTICED_WITHIN, "the comparison after the update", async || {
@@ -261,14 +267,16 @@ pub(super) async fn query_replica<T: DeserializeOwned>(group: &Group, query: Byt
     read_value(&answer.await??).ok()
 }
 
+async fn check_caught_up(group: &Group) -> Result<(), String> {
+    let committed = group.read_index().await.map_err(|error| error.to_string())?;
+    if group.applied() < committed { Err(format!("{} is behind", group.name)) } else { Ok(()) }
+}
+
 async fn meters_on(host: &Host) -> Meters {
     eventually("the reading of all meters", async || {
         let mut meters = Meters::new();
         for group in groups(host, METERS) {
-            let committed = group.read_index().await.map_err(|error| error.to_string())?;
-            if group.applied() < committed {
-                return Err(format!("{} is behind", group.name));
-            }
+            check_caught_up(&group).await?;
             for key in (0..METER_COUNT).map(key_of) {
                 let meter = query_replica(&group, operation(Some(&key), "whole", &[])).await;
                 meters.extend(meter.map(|meter| (key, meter)));
