@@ -46,6 +46,12 @@ impl BaseLatency {
         self.explains(round.mean_latency()) && 2 * round.lowest_latency >= self.estimate
     }
 
+    /// Ends the comparison when the lane has been idle. Later calls may meet other queues, such as
+    /// that of the work which the earlier calls have started.
+    pub(super) fn forget_peak(&mut self) {
+        self.peak = None;
+    }
+
     pub(super) fn learn(&mut self, round: &Round, target: u64, is_shedding: bool, has_queue: bool) {
         let latency = round.mean_latency();
         if round.has_many_timeouts() {

@@ -172,6 +172,7 @@ impl Window {
     pub(super) fn reopen(&mut self) {
         self.size = self.size.max(OPEN_SIZE);
         self.usual_latency = 0;
+        self.base_latency.forget_peak();
         self.is_tolerant = self.calls_service;
     }
 
@@ -314,4 +315,33 @@ impl Window {
 /// Returns whether a value has grown by more than an eighth.
 fn has_risen(before: u64, after: u64) -> bool {
     after > before + before / 8
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: two slow bursts of different sizes prove no base latency if the lane was idle between.
+    #[test]
+    fn separate_bursts_are_not_compared() {
+        let timeout = Duration::from_secs(5);
+        let demand =
+            Demand { lane: 0, key: 0, calls_service: false, disk_time_ms: 0, bytes: 0, timeout };
+        for (was_idle, expected) in [(false, 1_000_000), (true, 0)] {
+            let mut window = Window::new(false);
+            let mut now = Time::ZERO;
+            for calls in [120, 50] {
+                let shares = Vec::from_iter((0..calls).map(|_| window.start(now, demand)));
+                now = now + Duration::from_secs(1);
+                for share in shares {
+                    window.finish(now, share, Ending::Served);
+                }
+                window.end_round(now, false, false);
+                if was_idle {
+                    window.reopen();
+                }
+            }
+            assert_eq!(window.base_latency.get(), expected);
+        }
+    }
 }

@@ -32,6 +32,10 @@ pub(in super::super) async fn check(service: &Service, load: Load) {
     let terms_before = terms(&market);
     let callers = Callers::new(service, load).await;
     let best = best_rate(&callers).await;
+    // On a busy key, the measurement can itself be an overload, which a burst would only continue.
+    if callers.ended.borrow().iter().any(|call| call.result.is_err()) {
+        sleep(RECOVERY).await;
+    }
 
     tracing::info!(target: "phase", "a burst of {load:?}, whose best rate is {best}");
     let began = Instant::now();
