@@ -31,7 +31,7 @@ use crate::{
         sync::lock,
     },
     net::keys::evidence::EvidenceFile,
-    storage::snapshots::SnapshotListener,
+    storage::snapshots::{SnapshotFailure, SnapshotListener},
 };
 
 /// For how long `doctor` reports a write that a replica has discarded.
@@ -56,7 +56,7 @@ pub(crate) struct GroupStatus {
     /// The snapshots of the group that are on this node, oldest first.
     snapshots: Mutex<Vec<Manifest>>,
     /// When and why the last snapshot has failed, if it has.
-    snapshot_failure: Mutex<Option<(Time, String)>>,
+    snapshot_failure: Mutex<Option<(Time, SnapshotFailure)>>,
     /// Set while this node has a replica on disk.
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
     /// Whether that replica is still trying a new `upcast` on its states, or rebuilds its indexes
@@ -339,10 +339,14 @@ impl GroupStatus {
         lock(&self.snapshots).clone()
     }
 
-    /// Returns why a snapshot has recently failed, unless a later one has succeeded.
+    /// Returns why a snapshot has recently failed, unless a later one has succeeded. A peer's
+    /// snapshot is also no longer needed once the replica has caught up from the log.
     pub(crate) fn snapshot_failure(&self) -> Option<String> {
-        let (failed_at, reason) = lock(&self.snapshot_failure).clone()?;
-        (self.clock.now() < failed_at + FAILED_SNAPSHOT_SHOWN_FOR).then_some(reason)
+        let (failed_at, failure) = lock(&self.snapshot_failure).clone()?;
+        let applied = lock(&self.now).1;
+        let is_needed = failure.received_index.is_none_or(|index| applied < index);
+        let is_recent = self.clock.now() < failed_at + FAILED_SNAPSHOT_SHOWN_FOR;
+        (is_needed && is_recent).then_some(failure.reason)
     }
 
     /// Returns the length of the latest snapshot.
@@ -489,8 +493,8 @@ impl SnapshotListener for GroupStatus {
         *lock(&self.snapshots) = snapshots;
     }
 
-    fn set_failure(&self, reason: Option<String>) {
-        *lock(&self.snapshot_failure) = reason.map(|reason| (self.clock.now(), reason));
+    fn set_failure(&self, failure: Option<SnapshotFailure>) {
+        *lock(&self.snapshot_failure) = failure.map(|failure| (self.clock.now(), failure));
     }
 
     fn is_readable_on(&self, node: NodeId) -> bool {

@@ -51,11 +51,19 @@ pub(crate) trait SnapshotListener: Send + Sync {
     /// Replaces the list.
     fn set_snapshots(&self, snapshots: Vec<Manifest>);
 
-    /// Learns why a snapshot could not be written or received, or with `None` that one could.
-    fn set_failure(&self, reason: Option<String>);
+    /// Learns that a snapshot could not be written or received, or with `None` that one could.
+    fn set_failure(&self, failure: Option<SnapshotFailure>);
 
     /// Returns whether a node runs a release that can read the group's snapshots.
     fn is_readable_on(&self, node: NodeId) -> bool;
+}
+
+/// Why a snapshot could not be stored.
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotFailure {
+    pub(crate) reason: String,
+    /// The index of the snapshot, if a peer was sending it.
+    pub(crate) received_index: Option<Index>,
 }
 
 /// Receives a replica that was restored from a snapshot, or the reason why it was not.
@@ -139,7 +147,10 @@ impl Archive {
                     Ok(received) => (received.next, received.whole),
                     Err(error) => {
                         dir.log_failure(&error);
-                        dir.listener.set_failure(Some(error.to_string()));
+                        dir.listener.set_failure(Some(SnapshotFailure {
+                            reason: error.to_string(),
+                            received_index: Some(snapshot.index),
+                        }));
                         dir.store.give_up_receiving().ok();
                         (0, None)
                     }
@@ -620,7 +631,9 @@ impl Handler<Written> for Archive {
         let _guard = AbortOnPanic("archive");
         let Some(dir) = self.groups.get_mut(&group) else { return };
         dir.being_written = dir.being_written.saturating_sub(1);
-        dir.listener.set_failure(written.as_ref().err().cloned());
+        let reason = written.as_ref().err().cloned();
+        let failure = reason.map(|reason| SnapshotFailure { reason, received_index: None });
+        dir.listener.set_failure(failure);
         match written {
             Ok(manifest) => {
                 let saved = Saved::from(&manifest);

@@ -32,7 +32,7 @@ crate::base::bug_switch::mutants! {
     /// A Multi-Paxos learner repeats its requests at a fixed pace, however slow the answers are.
     LearnerImpatient = "node-learner-impatient", "whole_nodes_show_known_bugs",
         "a Multi-Paxos node catches up over a slow link";
-    /// A Multi-Paxos leader with a full disk stays if an acceptor has missed the last slot.
+    /// A leader with a full disk stays if a node that its successor needs has missed an entry.
     FullLeaderStays = "node-full-leader-stays", "whole_nodes_show_known_bugs",
         "a leader with a full disk hands over to nodes with room";
     /// PBFT replicas never follow one that has left their view alone.

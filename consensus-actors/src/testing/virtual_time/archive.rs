@@ -20,7 +20,8 @@ use crate::{
     },
     group::hosted::HostedType,
     storage::snapshots::{
-        Archive, EraseBefore, OnRestored, Open, Reports, Restore, SnapshotJob, SnapshotListener,
+        Archive, EraseBefore, OnRestored, Open, Reports, Restore, SnapshotFailure, SnapshotJob,
+        SnapshotListener,
     },
     surroundings::{Job, Workers},
     testing::memory_cluster::shared_disk::snapshot_disks,
@@ -39,7 +40,7 @@ impl SnapshotListener for Listed {
         *lock(&self.0) = snapshots.iter().map(|manifest| manifest.cut.index.0).collect();
     }
 
-    fn set_failure(&self, _: Option<String>) {}
+    fn set_failure(&self, _: Option<SnapshotFailure>) {}
 
     fn is_readable_on(&self, _: NodeId) -> bool {
         true

@@ -30,7 +30,7 @@ use super::{
     timer::TimedOut,
 };
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
     contract::{
         error::{SubmitError, TransferError},
         log::Index,
@@ -213,9 +213,15 @@ impl Leader {
         if now < since + state.config.election_timeout() {
             return false;
         }
+        let has_caught_up = |successor: &Successor| successor.matched >= state.committed();
+        if !self.transfer_candidates(state, now).any(|successor| has_caught_up(&successor)) {
+            return false;
+        }
+        // The others may lag. They may need a snapshot that only the successor has room to write.
+        let may_lag = !state.config.node_bugs.has(NodeMutant::FullLeaderStays);
         let fit: BTreeSet<NodeId> = self
             .transfer_candidates(state, now)
-            .filter(|successor| successor.matched >= state.committed())
+            .filter(|successor| may_lag || has_caught_up(successor))
             .map(|successor| successor.node)
             .collect();
         let membership = state.membership();

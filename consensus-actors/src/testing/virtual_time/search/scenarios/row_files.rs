@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{
     GroupId, Outcome,
     client::{Admin, Ask},
+    mutants::NodeMutant,
 };
 use tokio::time::{sleep, timeout};
 
@@ -16,6 +17,7 @@ use crate::{
     config::{protocols::Protocol, sharding::Sharding},
     group::{calls::call::Call, hosted::Group},
     node::health::readiness::unready_reason,
+    storage::snapshots::{SnapshotFailure, SnapshotListener},
     testing::virtual_time::{
         faults::Cluster,
         machines::DATA,
@@ -277,6 +279,55 @@ fn short_absence_needs_no_copy() {
 fn short_absence_would_need_a_copy() {
     KnownBug::put_back(Some(KnownBug::TailOfRegionInMemory));
     short_absence_needs_no_copy();
+}
+
+// Goal: a leader with a full disk steps aside, although it cannot write the copy that a peer needs.
+#[test]
+fn full_leader_leaves_the_copy_to_its_successor() {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab] {
+        // The limits of such a plan keep little of the log before a checkpoint.
+        run(Plan { is_lean: false, ..on_disk(protocol) }, async |service, _| {
+            let_first_node_lead(&service).await;
+            let host = service.running(1);
+            let write = async || send(&host, METERS, operation(Some("a"), "visit", &[])).await;
+            service.machines.crash(3, false);
+            for _ in 0..300 {
+                write().await.expect("the cluster serves");
+            }
+            take_checkpoint(&service, 1).await;
+            service.machines.disk(1).set_full(true);
+            while write().await.is_ok() {}
+
+            service.restart(3);
+            within(Duration::from_secs(90), "a command beside a full disk", async || {
+                let visit = operation(Some("a"), "visit", &[]);
+                send(&service.running(2), METERS, visit).await.map_err(|error| error.to_string())
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
+#[should_panic(expected = "a command beside a full disk")]
+fn full_leader_would_wait_for_its_own_copy() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::FullLeaderStays)));
+    full_leader_leaves_the_copy_to_its_successor();
+}
+
+// Goal: a snapshot that could not be received is reported only until the log has brought as much.
+#[test]
+fn failed_copy_is_forgotten_after_catching_up() {
+    run(Plan::with_meters(1), async |service, _| {
+        visit(&service, 1).await;
+        let group = meters(&service, 1).await;
+        let status = &group.log.status;
+        let received_index = Some(group.applied().next());
+        status.set_failure(Some(SnapshotFailure { reason: "full".to_owned(), received_index }));
+        assert_eq!(status.snapshot_failure().as_deref(), Some("full"));
+        visit(&service, 1).await;
+        assert_eq!(status.snapshot_failure(), None);
+    });
 }
 
 // Goal: a converting update waits at each node until that node can answer lookups.
