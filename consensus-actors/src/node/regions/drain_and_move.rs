@@ -60,7 +60,10 @@ fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
         return Ok(());
     }
     let room = |node: &RegionNode| node.capacity.saturating_sub(node.bytes);
-    let advice = "`add` a node first, or raise `regions.capacity`";
+    let mut advice = "`add` a node first, or raise `regions.capacity`".to_owned();
+    for other in list.nodes.iter().filter(|node| node.id != drained && node.draining && node.up) {
+        advice += &format!(", or run `drain {} --cancel`", other.id);
+    }
     let mut needed = 0;
     for region in &list.regions {
         let must_move = region.nodes.contains(&drained) && region.nodes.len() <= wanted;

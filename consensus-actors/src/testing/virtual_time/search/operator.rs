@@ -414,7 +414,11 @@ impl Operator {
             Err(error) => Some(error.to_string()),
         };
         if let Some(obstacle) = obstacle {
-            if obstacle.contains("raise `regions.capacity`") {
+            if let Some((new, _)) = change.new_node()
+                && obstacle.contains(&format!("`drain {} --cancel`", new.number()))
+            {
+                self.end_drain(new.number()).await.ok();
+            } else if obstacle.contains("raise `regions.capacity`") {
                 self.raise_capacity_for(&change).await;
             }
             return Err(format!("{change}: {obstacle}"));
