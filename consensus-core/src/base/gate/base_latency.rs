@@ -133,7 +133,7 @@ mod tests {
             let share = Share { started, load, timeout_ms: 10_000, cost: 1 };
             let mut round = Round::default();
             round.begin(1, started);
-            round.add(share, latency_ms * 1_000, Ending::Served);
+            round.add(started + Duration::from_millis(latency_ms), share, Ending::Served);
             base_latency.learn(&round, TARGET, false, true);
         }
         base_latency.get() / 1_000

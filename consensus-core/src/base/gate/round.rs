@@ -1,7 +1,5 @@
 //! The sums over the calls that have ended in one round of a window. Times are microseconds.
 
-use std::time::Duration;
-
 use super::{Ending, window::Share};
 use crate::base::time::Time;
 
@@ -35,7 +33,8 @@ impl Round {
     }
 
     #[inline]
-    pub(super) fn add(&mut self, share: Share, latency: u64, ending: Ending) {
+    pub(super) fn add(&mut self, now: Time, share: Share, ending: Ending) {
+        let latency = now.micros_since(share.started);
         self.calls += 1;
         self.overtaken += u64::from(self.latest_start.micros_since(share.started) > latency / 4);
         self.latest_start = self.latest_start.max(share.started);
@@ -47,7 +46,7 @@ impl Round {
         self.timeouts_ms += u64::from(share.timeout_ms);
         if u64::from(share.load) >= self.highest_load {
             self.highest_load = share.load.into();
-            self.highest_load_ended = share.started + Duration::from_micros(latency);
+            self.highest_load_ended = now;
         }
     }
 

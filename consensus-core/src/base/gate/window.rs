@@ -206,7 +206,7 @@ impl Window {
                 let length = Duration::from_micros(self.usual_latency.max(QUEUE_DELAY));
                 self.round.begin(self.load.max(ROUND_COST_MIN), now + length);
             }
-            self.round.add(share, latency, ending);
+            self.round.add(now, share, ending);
         }
         self.load -= u64::from(share.cost);
         self.calls -= 1;

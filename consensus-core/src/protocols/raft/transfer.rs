@@ -93,6 +93,8 @@ struct Successor {
     priority: u8,
     /// The last index that is known to be durable on it.
     matched: Index,
+    /// Whether it has all committed entries.
+    has_caught_up: bool,
 }
 
 impl Leader {
@@ -172,15 +174,17 @@ impl Leader {
                 return None;
             }
             let priority = follower.priority?;
-            Some(Successor { node, follower, priority, matched: progress.matched() })
+            let matched = progress.matched();
+            let has_caught_up = matched >= state.committed();
+            Some(Successor { node, follower, priority, matched, has_caught_up })
         })
     }
 
     /// Returns the fittest follower to lead. Followers with all committed entries come first, then
     /// those of higher priority, then those with more entries.
     fn best_successor(&self, state: &State, now: Time) -> Option<NodeId> {
-        let rank = |Successor { priority, matched, .. }: &Successor| {
-            (*matched >= state.committed(), *priority, *matched)
+        let rank = |successor: &Successor| {
+            (successor.has_caught_up, successor.priority, successor.matched)
         };
         self.transfer_candidates(state, now).max_by_key(rank).map(|successor| successor.node)
     }
@@ -191,11 +195,11 @@ impl Leader {
     fn preferred_follower(&self, state: &State, now: Time) -> Option<NodeId> {
         let own_priority = state.config.priority();
         let stable = state.config.election_timeout() * STABLE_TIMEOUTS;
-        let is_preferred = |Successor { follower, priority, matched, .. }: &Successor| {
+        let is_preferred = |Successor { follower, priority, has_caught_up, .. }: &Successor| {
             let time_limit = state.config.election_timeout() / 2;
             let is_there = now.since(follower.last_answer) < time_limit;
             let is_stable = is_there && now.since(follower.answering_since) >= stable;
-            *priority > own_priority && *matched >= state.committed() && is_stable
+            *priority > own_priority && *has_caught_up && is_stable
         };
         let preferred = self.transfer_candidates(state, now).filter(is_preferred);
         preferred.max_by_key(|successor| successor.priority).map(|successor| successor.node)
@@ -213,15 +217,14 @@ impl Leader {
         if now < since + state.config.election_timeout() {
             return false;
         }
-        let has_caught_up = |successor: &Successor| successor.matched >= state.committed();
-        if !self.transfer_candidates(state, now).any(|successor| has_caught_up(&successor)) {
+        if !self.transfer_candidates(state, now).any(|successor| successor.has_caught_up) {
             return false;
         }
         // The others may lag. They may need a snapshot that only the successor has room to write.
         let may_lag = !state.config.node_bugs.has(NodeMutant::FullLeaderStays);
         let fit: BTreeSet<NodeId> = self
             .transfer_candidates(state, now)
-            .filter(|successor| may_lag || has_caught_up(successor))
+            .filter(|successor| may_lag || successor.has_caught_up)
             .map(|successor| successor.node)
             .collect();
         let membership = state.membership();
