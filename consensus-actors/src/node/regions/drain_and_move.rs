@@ -205,7 +205,7 @@ pub(crate) async fn drain(
         format!(", and {leaderless} of them wait for a leader")
     } else if others < wanted {
         format!(", and {others} nodes are left for each region")
-    } else if moving == 0 && !is_preview {
+    } else if moving == 0 && !is_new && !is_preview {
         // The other nodes may have filled up since the drain began. It goes on once they have room.
         match check_room(&describe_regions(node, None), drained.number(), wanted) {
             Ok(()) => "; if none moves, see `doctor`".to_owned(),
@@ -246,4 +246,24 @@ pub(crate) async fn end_drain(node: &Shared, drained: NodeId) -> Result<Change> 
     directory.change_regions(vec![Command::Drain(drained, false)]).await?;
     let note = if state.members().is_voter(drained) { "" } else { ", after `promote`" };
     Ok(done(format!("{drained} takes replicas again{note}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a drain that lacks room names the drain of a node that would have room.
+    #[test]
+    fn refusal_names_the_other_drain() {
+        let node = |id, capacity| RegionNode { id, capacity, up: true, ..Default::default() };
+        let region = RegionRow { nodes: vec![1], bytes: 100, ..Default::default() };
+        let nodes =
+            vec![node(1, 1_000), node(2, 10), RegionNode { draining: true, ..node(3, 1_000) }];
+        let mut list = RegionList { nodes, regions: vec![region], ..Default::default() };
+        let refusal = check_room(&list, 1, 1).expect_err("node 2 is too small");
+        assert!(refusal.message().ends_with("or run `drain 3 --cancel`"), "{refusal}");
+
+        list.nodes[2].draining = false;
+        check_room(&list, 1, 1).expect("node 3 has room");
+    }
 }
