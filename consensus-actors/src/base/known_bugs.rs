@@ -126,6 +126,8 @@ pub(crate) enum KnownBug {
     HangingDiskTakesLeaders,
     /// A request for a snapshot reaches the protocol before the report of the previous one.
     RequestOvertakesReport,
+    /// The failure of an export is still reported when no peer needs an export any more.
+    UnneededExportReported,
     /// A file of rows is opened whatever owner it names.
     ForeignRowsServed,
     /// A page of checksums is trusted without the checksum above it.
@@ -156,8 +158,12 @@ pub(crate) enum KnownBug {
     RoomRequestedOnce,
     /// A node that is being replaced keeps leading the directory.
     RemovedNodeLeadsDirectory,
+    /// A new node refuses a member as soon as the first of its groups has removed that member.
+    NewNodeRefusesTooEarly,
     /// A node that has missed the first split of a family refuses the tokens of the new region.
     OutdatedRoutesRefuseToken,
+    /// A lease read whose key has moved is answered although leases are off.
+    RepeatDropsLeaseLevel,
     /// Nodes that a peer refuses for their data directories form a majority with each other.
     RefusedNodesElect,
     /// The nodes of a cluster start to serve again although they find its successor.

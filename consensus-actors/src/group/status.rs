@@ -349,6 +349,11 @@ impl GroupStatus {
         (is_needed && is_recent).then_some(failure.reason)
     }
 
+    /// Forgets that this node could not write a snapshot, which is no longer needed.
+    pub(crate) fn forget_failed_write(&self) {
+        lock(&self.snapshot_failure).take_if(|(_, failure)| failure.received_index.is_none());
+    }
+
     /// Returns the length of the latest snapshot.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         lock(&self.snapshots).last().map_or(0, |snapshot| snapshot.length)

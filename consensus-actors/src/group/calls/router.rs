@@ -329,8 +329,12 @@ impl Router {
     }
 }
 
+/// Lets a query see every earlier write. A lease read does so already. It keeps its level, so that
+/// a group without leases refuses it wherever its key is.
 fn make_linearizable(ask: &mut Ask) {
-    if let Ask::Query { level, .. } = ask {
+    let Ask::Query { level, .. } = ask else { return };
+    let keeps_level = *level == ReadLevel::Lease && !KnownBug::RepeatDropsLeaseLevel.is_back();
+    if !keeps_level {
         *level = ReadLevel::Linearizable;
     }
 }

@@ -87,6 +87,9 @@ impl LocalDirectory {
         let seeded = seed.into_iter().flat_map(Seed::unsharded_groups);
         let with_data = Vec::from_iter(recovered.records.keys().copied().chain(seeded));
         let file = store.read();
+        if file.founders.is_empty() {
+            identity.peer_table.set_awaits_directory();
+        }
         let is_new = with_data.is_empty();
         // A group with data has begun with the founders, unless the file has other first members.
         let mut origins: SortedMap<_, _> =

@@ -15,7 +15,7 @@ use super::REVIEW_EVERY;
 #[cfg(test)]
 use super::wrong;
 use crate::{
-    base::known_bugs::mutant,
+    base::known_bugs::{KnownBug, mutant},
     group::replica::ReplicaHost,
     storage::snapshots::{RemoveUpTo, Save},
 };
@@ -112,6 +112,10 @@ impl ReplicaHost {
         let Some(disk) = &self.on_disk else { return };
         let is_export_due = disk.exports.is_awaited && now >= disk.exports.not_before;
         let is_unused = !disk.exports.is_in_use(now) && !disk.owes_snapshot;
+        // No further export is tried, so none could succeed and end the report of a failure.
+        if is_unused && !disk.exports.is_awaited && !KnownBug::UnneededExportReported.is_back() {
+            self.context.group_status.forget_failed_write();
+        }
         if is_unused && disk.newest_snapshot.is_some() {
             // A later snapshot comes from a peer, and is yet to be imported.
             self.remove_snapshots(disk.checkpoint_index());

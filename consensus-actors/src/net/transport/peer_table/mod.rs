@@ -23,7 +23,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use super::peer_rejection::{Cause, PeerRejection};
 use crate::{
-    base::sync::lock,
+    base::{known_bugs::KnownBug, sync::lock},
     config::{constants::directory_id, protocols::Protocol},
 };
 
@@ -112,6 +112,8 @@ struct Inner {
     with_other_protocol: SortedMap<GroupId, BTreeSet<NodeId>>,
     /// Whether the node counts as a member as long as its groups have no membership yet.
     was_member: bool,
+    /// Whether the node has joined its cluster, and has not seen itself in the directory yet.
+    awaits_directory: bool,
     /// Whether the cluster has keys, so that some peers may lie.
     has_keys: bool,
     awaits_decision: bool,
@@ -146,6 +148,7 @@ impl PeerTable {
             protocols: BTreeMap::new(),
             with_other_protocol: SortedMap::new(),
             was_member,
+            awaits_directory: false,
             has_keys: false,
             awaits_decision: false,
             refused_callers: SortedMap::new(),
@@ -237,10 +240,10 @@ impl PeerTable {
             return;
         }
         inner.retired = Some(reason.to_owned());
-        let stored = store.retire(reason);
+        // Other threads need the table, and must not wait for the disk.
         drop(inner);
         tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
-        if let Err(error) = stored {
+        if let Err(error) = store.retire(reason) {
             tracing::error!(
                 node = %self.0.node, %error,
                 "this cannot be stored: do not start a node with this data directory again"
@@ -385,6 +388,9 @@ impl PeerTable {
         }
         let standing = inner.standing(self.0.node);
         inner.memberships.insert(group, membership.clone());
+        if group == directory_id() && membership.is_member(self.0.node) {
+            inner.awaits_directory = false;
+        }
         let before = inner.peers.clone();
         for node in membership.members().filter(|node| *node != self.0.node) {
             let contact = membership.contact(node).unwrap_or_default();
@@ -457,6 +463,13 @@ impl PeerTable {
 
     pub(super) fn awaits_decision(&self) -> bool {
         lock(&self.0.inner).awaits_decision
+    }
+
+    /// Lets a node that has joined its cluster mark no peer as removed before it is a member of the
+    /// directory. Until then it knows the members of only some groups. A peer that these groups
+    /// have removed may be the only one that can add this node to the others.
+    pub(crate) fn set_awaits_directory(&self) {
+        lock(&self.0.inner).awaits_directory = !KnownBug::NewNodeRefusesTooEarly.is_back();
     }
 
     /// Records that the cluster has keys.
@@ -610,7 +623,11 @@ impl Inner {
         let doubts_directory = self.has_keys && self.memberships.len() > 1;
         let trusted =
             self.memberships.iter().filter(|(id, _)| !doubts_directory || **id != directory_id());
-        let retired: BTreeSet<NodeId> = trusted.flat_map(|(_, group)| group.retired()).collect();
+        let mut retired: BTreeSet<NodeId> =
+            trusted.flat_map(|(_, group)| group.retired()).collect();
+        if self.awaits_directory {
+            retired.clear();
+        }
         for node in &retired {
             self.peers.entry(*node).or_default();
         }

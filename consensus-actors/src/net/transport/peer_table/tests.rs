@@ -5,7 +5,6 @@ use std::io;
 use consensus_core::{Change, Members};
 
 use super::*;
-use crate::base::known_bugs::KnownBug;
 
 /// The table that was stored last.
 #[derive(Clone, Default)]
@@ -106,6 +105,35 @@ fn removed_nodes_stay_removed() {
     accept(&peer_table, &claim(3, 33, "c:3")).expect("the removal was rolled back");
     peer_table.update_membership(GroupId(1), &without(1));
     assert_eq!(peer_table.standing(), Standing::Removed);
+}
+
+// Goal: a successor accepts the node that it replaces until the directory has made the change too.
+#[test]
+fn new_node_awaits_the_directory_before_it_refuses_a_member() {
+    let store = Box::new(RecordingStore::default());
+    let successor = PeerTable::new(node(4), false, SortedMap::new(), store);
+    successor.set_awaits_directory();
+    let (_, _, before) = three_nodes();
+    let addition = Change::AddVoter { node: node(4), contact: "d:4".to_owned() };
+    let with_both = addition.apply(&before).expect("there is room");
+    let after = Change::Remove { node: node(3) }.apply(&with_both).expect("three are left");
+    let old_node = claim(3, 33, "c:3");
+
+    successor.update_membership(GroupId(1), &with_both);
+    successor.update_membership(GroupId(1), &after);
+    accept(&successor, &old_node).expect("the directory may still need the old node");
+    successor.update_membership(directory_id(), &with_both);
+    accept(&successor, &old_node).expect("it is a member of the directory");
+    successor.update_membership(directory_id(), &after);
+    let refused = accept(&successor, &old_node).expect_err("it has left all groups");
+    assert_eq!(refused.cause, Cause::Removed);
+}
+
+#[test]
+#[should_panic(expected = "the directory may still need the old node")]
+fn new_node_would_refuse_a_member_of_the_directory() {
+    KnownBug::put_back(Some(KnownBug::NewNodeRefusesTooEarly));
+    new_node_awaits_the_directory_before_it_refuses_a_member();
 }
 
 // Goal: an unknown node is refused and remembered as waiting, until it is a member. Reports about

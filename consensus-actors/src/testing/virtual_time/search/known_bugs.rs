@@ -179,6 +179,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::HangUnnoticed
         | KnownBug::HangingDiskTakesLeaders
         | KnownBug::RequestOvertakesReport
+        | KnownBug::UnneededExportReported
         | KnownBug::ForeignRowsServed
         | KnownBug::ChainedBeforeRaise
         | KnownBug::ReadyBeforeReindexing
@@ -195,8 +196,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RetiredKeyConnects => false,
         // Under PBFT, the operator replaces only dead nodes, so a scenario shows this one.
         KnownBug::RemovedNodeLeadsDirectory => false,
-        // `scenarios/tokens.rs` shows this one.
-        KnownBug::OutdatedRoutesRefuseToken => false,
+        // `scenarios/tokens.rs` shows these.
+        KnownBug::OutdatedRoutesRefuseToken | KnownBug::RepeatDropsLeaseLevel => false,
         // `scenarios/members.rs` and `scenarios/repairs.rs` show these.
         KnownBug::ChangesTakeNoTurns
         | KnownBug::StoppedReplicaCounts
@@ -270,6 +271,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::MarginOfMajorities => plan.quorums.is_some() && plan.nodes == 5,
         // `scenarios/members.rs` shows these.
         KnownBug::LeavingNodeWritesAlone | KnownBug::ChangeMissesGroup => false,
+        // Few runs have this race, so a test of the peer table shows it.
+        KnownBug::NewNodeRefusesTooEarly => false,
         KnownBug::UnhostedReplicaKeepsJournal => super::aftermath::can_move_dropped_family(plan),
         KnownBug::PbftTimeStandsStill => {
             plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::AllClocksAhead)

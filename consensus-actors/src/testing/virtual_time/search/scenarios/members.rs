@@ -224,6 +224,27 @@ fn new_node_serves_when_its_replacement_is_done() {
     }
 }
 
+// Goal: the only node can be replaced although one group is much slower to copy than the others,
+// and its successor then knows that it was removed.
+#[test]
+fn only_node_is_replaced_over_a_slow_link() {
+    operate(Plan { keys: 1, ..Plan::calm(1) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        let key = service.keys()[0];
+        callers::grow(&service, &service.running(1), key, 200_000).await;
+        let change =
+            stage.operator.prepare_change(Action::ReplaceRunning, 1).expect("it is allowed");
+        service.await_host(2).await;
+        service.machines.network.set_rate(2, Some(50_000));
+        complete_at(&service, 1, &change).await;
+        service.give_up(1);
+        let account = callers::account(&service, &service.running(2).handles.families, key);
+        account.end().await.expect("the new node serves alone");
+        let peers = service.running(2).shared().identity.peer_table.peers();
+        assert!(peers.get(&node_id(1)).is_some_and(|peer| peer.removed), "{peers:?}");
+    });
+}
+
 // Goal: `add` is not done while the new node is down, although the groups need no answer from it.
 #[test]
 fn learner_that_is_down_is_not_added() {

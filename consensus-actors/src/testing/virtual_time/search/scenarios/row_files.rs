@@ -16,7 +16,7 @@ use crate::{
     base::{error::Code, known_bugs::KnownBug},
     config::{protocols::Protocol, sharding::Sharding},
     group::{calls::call::Call, hosted::Group},
-    node::health::readiness::unready_reason,
+    node::health::{readiness::unready_reason, status::describe_node},
     storage::snapshots::{SnapshotFailure, SnapshotListener},
     testing::virtual_time::{
         faults::Cluster,
@@ -296,7 +296,13 @@ fn full_leader_leaves_the_copy_to_its_successor() {
             }
             take_checkpoint(&service, 1).await;
             service.machines.disk(1).set_full(true);
-            while write().await.is_ok() {}
+            let mut writes = 0;
+            while write().await.is_ok() {
+                writes += 1;
+                assert!(writes < 100_000, "the journal still has room");
+            }
+            let is_full = describe_node(&host.shared()).disk_full;
+            assert!(is_full, "a write has failed for another reason");
 
             service.restart(3);
             within(Duration::from_secs(90), "a command beside a full disk", async || {
@@ -328,6 +334,27 @@ fn failed_copy_is_forgotten_after_catching_up() {
         visit(&service, 1).await;
         assert_eq!(status.snapshot_failure(), None);
     });
+}
+
+// Goal: a failed export is reported only while a peer may need one.
+#[test]
+fn failed_export_is_forgotten_when_no_peer_asks() {
+    run(on_disk(Protocol::Raft), async |service, _| {
+        visit(&service, 1).await;
+        let group = meters(&service, 1).await;
+        let status = &group.log.status;
+        let failure = SnapshotFailure { reason: "full".to_owned(), received_index: None };
+        status.set_failure(Some(failure));
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(status.snapshot_failure(), None, "the failure is still reported");
+    });
+}
+
+#[test]
+#[should_panic(expected = "the failure is still reported")]
+fn failed_export_would_be_reported_without_a_need() {
+    KnownBug::put_back(Some(KnownBug::UnneededExportReported));
+    failed_export_is_forgotten_when_no_peer_asks();
 }
 
 // Goal: a converting update waits at each node until that node can answer lookups.

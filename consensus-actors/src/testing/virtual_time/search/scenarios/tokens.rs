@@ -1,17 +1,19 @@
-//! Scenarios in which a node that lags reads after the commit tokens of regions.
+//! Scenarios in which a node or a client reads from regions that it knows too little about.
 
 use std::time::Duration;
 
 use consensus_actors::Code;
+use tokio::time::sleep;
 
 use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::sharding::Sharding,
     testing::virtual_time::{
+        machines::client_machine,
         network::PartitionMode,
         search::{
-            callers::account,
+            callers::{account, connect},
             operator::split_at,
             overload::{Bottlenecks, callers::shop},
             plan::Plan,
@@ -62,6 +64,32 @@ fn token_stays_valid_on_a_node_that_has_missed_a_split() {
 fn outdated_routes_would_refuse_a_valid_token() {
     KnownBug::put_back(Some(KnownBug::OutdatedRoutesRefuseToken));
     token_stays_valid_on_a_node_that_has_missed_a_split();
+}
+
+// Goal: without leases, a lease read is refused also if it is sent again with new routes.
+// Method: the routes of an idle client expire once it knows about a split.
+#[test]
+fn repeated_lease_read_keeps_its_level() {
+    run(sharded_plan(), async |service, _| {
+        let key = service.keys().into_iter().rfind(|key| key.family == 0).expect("it has keys");
+        split_at(&service, &service.await_host(1).await, key).await;
+        sleep(Duration::from_secs(10)).await;
+        service.machines.add(client_machine(service.generation));
+        let family = connect(&service).await.expect("the nodes accept clients");
+        let on_client = account(&service, &[family], key);
+        on_client.end().await.expect("the cluster serves");
+
+        sleep(Duration::from_secs(10)).await;
+        let refusal = on_client.end().lease().await.expect_err("leases are off");
+        assert_eq!(refusal.code(), Code::NoLeases);
+    });
+}
+
+#[test]
+#[should_panic(expected = "leases are off")]
+fn repeated_lease_read_would_be_answered() {
+    KnownBug::put_back(Some(KnownBug::RepeatDropsLeaseLevel));
+    repeated_lease_read_keeps_its_level();
 }
 
 // Goal: a family that was never split refuses the token of another family.
