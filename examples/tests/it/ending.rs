@@ -78,6 +78,10 @@ fn a_second_signal_ends_a_node_at_once() {
     });
     signal(cluster.process(last).pid(), Signal::Interrupt);
     cluster.await_log(last, &["stopping"]);
+    // The node logs that line just before it begins to refuse calls.
+    crate::process::eventually("the node refuses calls", TIME_LIMIT, || {
+        (http::get(node, "/v1/status").json()["stopping"] == true).then_some(())
+    });
     http::post(node, http::ADD, r#"{"by":1}"#).refused(503, "CX170");
     assert_eq!(http::get(node, "/readyz").status, 503);
     assert_eq!(http::get(node, "/v1/status").json()["stopping"], true);
