@@ -175,8 +175,10 @@ pub(crate) async fn drain(
     }
     let is_new = !state.regions().draining.contains(&drained);
     // A node that is down can be removed in any case.
-    if is_new && node.identity.is_up(drained) {
-        check_room(&describe_regions(node, None), drained.number(), wanted)?;
+    let must_have_room = is_new && node.identity.is_up(drained);
+    let check_present_room = || check_room(&describe_regions(node, None), drained.number(), wanted);
+    if must_have_room {
+        check_present_room()?;
     }
     if is_new && !is_preview {
         directory.change_regions(vec![Command::Drain(drained, true)]).await?;
@@ -205,9 +207,10 @@ pub(crate) async fn drain(
         format!(", and {leaderless} of them wait for a leader")
     } else if others < wanted {
         format!(", and {others} nodes are left for each region")
-    } else if moving == 0 && !is_new && !is_preview {
+    } else if moving == 0 && !is_preview {
         // The other nodes may have filled up since the drain began. It goes on once they have room.
-        match check_room(&describe_regions(node, None), drained.number(), wanted) {
+        let room = if must_have_room { Ok(()) } else { check_present_room() };
+        match room {
             Ok(()) => "; if none moves, see `doctor`".to_owned(),
             Err(lack_of_room) => format!(", but {}", lack_of_room.message()),
         }
