@@ -467,7 +467,7 @@ fn build_identity(
     }
     let disk_check = DiskCheck::new(time_limit);
     if let Some(reason) = identity_file.retired() {
-        peer_table.restore_retired(reason.clone());
+        peer_table.report_retired(reason.clone());
         disk_check.exclude();
     }
     Identity {

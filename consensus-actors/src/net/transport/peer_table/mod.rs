@@ -233,17 +233,15 @@ impl PeerTable {
     /// Excludes this node from its cluster for good, because a peer reports that the node's disk
     /// has lost something.
     pub(super) fn retire(&self, reason: &str) {
-        // The store is always locked before the table.
-        let store = self.0.storing.store();
-        let mut inner = lock(&self.0.inner);
-        if inner.retired.is_some() {
+        if lock(&self.0.inner).retired.is_some() {
             return;
         }
-        inner.retired = Some(reason.to_owned());
-        // Other threads need the table, and must not wait for the disk.
-        drop(inner);
-        tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
-        if let Err(error) = store.retire(reason) {
+        // The exclusion is stored before it is reported, so that no crash undoes what an operator
+        // has seen. The table is not locked meanwhile, since other threads must not wait for the
+        // disk.
+        let stored = self.0.storing.store().retire(reason);
+        self.report_retired(reason.to_owned());
+        if let Err(error) = stored {
             tracing::error!(
                 node = %self.0.node, %error,
                 "this cannot be stored: do not start a node with this data directory again"
@@ -263,8 +261,9 @@ impl PeerTable {
         self.0.storing.store().try_allow_chained_rows(is_due)
     }
 
-    /// Records that this node was excluded from its cluster before it was restarted.
-    pub(crate) fn restore_retired(&self, reason: String) {
+    /// Reports that this node is excluded from its cluster, in the log and in its standing. It
+    /// stores nothing.
+    pub(crate) fn report_retired(&self, reason: String) {
         tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
         lock(&self.0.inner).retired = Some(reason);
     }
@@ -623,11 +622,11 @@ impl Inner {
         let doubts_directory = self.has_keys && self.memberships.len() > 1;
         let trusted =
             self.memberships.iter().filter(|(id, _)| !doubts_directory || **id != directory_id());
-        let mut retired: BTreeSet<NodeId> =
-            trusted.flat_map(|(_, group)| group.retired()).collect();
-        if self.awaits_directory {
-            retired.clear();
-        }
+        let retired: BTreeSet<NodeId> = if self.awaits_directory {
+            BTreeSet::new()
+        } else {
+            trusted.flat_map(|(_, group)| group.retired()).collect()
+        };
         for node in &retired {
             self.peers.entry(*node).or_default();
         }

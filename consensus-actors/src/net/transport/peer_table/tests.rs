@@ -207,3 +207,36 @@ fn hasty_first_contact_is_found() {
     KnownBug::put_back(Some(KnownBug::IncarnationNotAwaited));
     first_contact_waits_for_the_store();
 }
+
+// Goal: a node reports that it is excluded only once that would survive a crash. While the disk
+// writes, other threads can use the table.
+// Method: the store asks for the node's standing in the middle of its write.
+#[test]
+fn an_exclusion_is_stored_before_it_is_reported() {
+    #[derive(Clone, Default)]
+    struct WatchingStore {
+        peer_table: Arc<OnceLock<PeerTable>>,
+        standing_during_write: Arc<OnceLock<Standing>>,
+    }
+
+    impl Store for WatchingStore {
+        fn store(&self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn retire(&self, _: &str) -> io::Result<()> {
+            let peer_table = self.peer_table.get().expect("the test has set the table");
+            assert!(peer_table.0.inner.try_lock().is_ok(), "the table is locked during a write");
+            self.standing_during_write.set(peer_table.standing()).expect("one write suffices");
+            Ok(())
+        }
+    }
+
+    let store = WatchingStore::default();
+    let create = || PeerTable::new(node(1), true, SortedMap::new(), Box::new(store.clone()));
+    let peer_table = store.peer_table.get_or_init(create);
+    peer_table.retire("an old disk");
+    peer_table.retire("another peer says so too");
+    assert_eq!(store.standing_during_write.get(), Some(&Standing::Member));
+    assert_eq!(peer_table.standing(), Standing::OldDisk("an old disk".to_owned()));
+}
