@@ -89,6 +89,21 @@ pub(super) fn name_of(bug: KnownBug) -> String {
     }
 }
 
+/// Returns the names of bugs, each with a seed that has caught it.
+pub(super) fn last_catches() -> impl Iterator<Item = (&'static str, u64)> {
+    let lines = include_str!("last_catches.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| {
+        let (name, seed) = line.split_once(' ').expect("each line has a bug and a seed");
+        (name, seed.parse().expect("a seed is a number"))
+    })
+}
+
+/// Returns a seed that has caught a bug. A later change may have given that seed another run.
+pub(super) fn last_catch(bug: KnownBug) -> Option<u64> {
+    let wanted = name_of(bug);
+    last_catches().find(|(name, _)| *name == wanted).map(|(_, seed)| seed)
+}
+
 /// Returns whether a plan has what a bug needs. The search for a bug skips all other seeds, which
 /// saves time and changes no run.
 pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {

@@ -249,36 +249,57 @@ fn check_seeds(seeds: Range<u64>) {
 // chooses one bug, and `NODE_SEEDS` the first seed.
 #[test]
 fn whole_nodes_show_known_bugs() {
-    let mut failures = Vec::new();
-    let first_seed = chosen_seeds().map_or(0, |seeds| seeds.start);
-    for bug in bugs_to_hunt() {
-        let name = known_bugs::name_of(bug);
-        let mut really_failing = None;
-        let mut runs = 0;
-        let mut is_found = false;
-        run_seeds(first_seed..first_seed + SEEDS_FOR_A_BUG, Some(bug), |seed, report| {
-            runs += 1;
-            if let Some(failure) = report.failure
-                && !is_found
-            {
-                if let Some(fault) = run_seed(seed, None, Level::INFO).failure {
-                    eprintln!("seed {seed} fails without {name} too: {fault}");
-                    eprintln!("{}", command_to_repeat(seed));
-                    really_failing = Some(seed);
-                    return false;
-                }
-                eprintln!("{name} shows in run {runs}, with seed {seed}: {failure}");
-                is_found = true;
-            }
-            !is_found
-        });
-        if let Some(seed) = really_failing {
-            failures.push(format!("seed {seed} fails without {name} too"));
-        } else if !is_found {
-            failures.push(format!("{name} does not show in {runs} runs"));
-        }
-    }
+    let failures = Vec::from_iter(bugs_to_hunt().into_iter().filter_map(|bug| hunt(bug).err()));
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// Searches a seed that fails with the bug, and checks that it passes without the bug. Unless
+/// `NODE_SEEDS` is set, the seed that has caught the bug before is tried first.
+fn hunt(bug: KnownBug) -> Result<(), String> {
+    let name = known_bugs::name_of(bug);
+    let (recorded_seed, first_seed) = match chosen_seeds() {
+        Some(seeds) => (None, seeds.start),
+        None => (known_bugs::last_catch(bug), 0),
+    };
+    let caught = recorded_seed
+        .and_then(|seed| first_failure(seed..seed + 1, Some(bug)))
+        .or_else(|| first_failure(first_seed..first_seed + SEEDS_FOR_A_BUG, Some(bug)));
+    let Some((seed, failure)) = caught else {
+        return Err(format!("{name} does not show in {SEEDS_FOR_A_BUG} seeds"));
+    };
+    if let Some((_, fault)) = first_failure(seed..seed + 1, None) {
+        eprintln!("seed {seed} fails without {name} too: {fault}");
+        eprintln!("{}", command_to_repeat(seed));
+        return Err(format!("seed {seed} fails without {name} too"));
+    }
+    eprintln!("{name} shows with seed {seed}: {failure}");
+    if recorded_seed != Some(seed) {
+        eprintln!("to shorten the next hunt, put `{name} {seed}` into search/last_catches.txt");
+    }
+    Ok(())
+}
+
+/// Runs seeds until one fails. Returns that seed and its failure.
+fn first_failure(seeds: Range<u64>, bug: Option<KnownBug>) -> Option<(u64, String)> {
+    let mut found = None;
+    run_seeds(seeds, bug, |seed, report| {
+        if found.is_none() {
+            found = report.failure.map(|failure| (seed, failure));
+        }
+        found.is_none()
+    });
+    found
+}
+
+// Goal: each recorded seed belongs to a bug that is hunted, and no bug has two. Otherwise a hunt
+// would ignore the seed, and take long without saying why.
+#[test]
+fn recorded_catches_name_hunted_bugs() {
+    let mut hunted = Vec::from_iter(known_bugs::all().map(known_bugs::name_of));
+    for (name, _) in known_bugs::last_catches() {
+        let position = hunted.iter().position(|hunted_name| hunted_name == name);
+        hunted.remove(position.unwrap_or_else(|| panic!("{name} is unknown, or is listed twice")));
+    }
 }
 
 // Goal: a seed determines a run to the last byte in the network, on the disks and in the logs.
