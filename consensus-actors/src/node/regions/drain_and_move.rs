@@ -180,6 +180,7 @@ pub(crate) async fn drain(
     if must_have_room {
         check_present_room()?;
     }
+    let is_room_checked = must_have_room;
     if is_new && !is_preview {
         directory.change_regions(vec![Command::Drain(drained, true)]).await?;
         state = directory.current_state().await?;
@@ -209,7 +210,7 @@ pub(crate) async fn drain(
         format!(", and {others} nodes are left for each region")
     } else if moving == 0 && !is_preview {
         // The other nodes may have filled up since the drain began. It goes on once they have room.
-        let room = if must_have_room { Ok(()) } else { check_present_room() };
+        let room = if is_room_checked { Ok(()) } else { check_present_room() };
         match room {
             Ok(()) => "; if none moves, see `doctor`".to_owned(),
             Err(lack_of_room) => format!(", but {}", lack_of_room.message()),
