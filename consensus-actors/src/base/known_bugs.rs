@@ -26,8 +26,8 @@ pub(crate) use mutant;
 /// A bug that can be put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KnownBug {
-    /// A group that `recover` has lost counts its numbers from zero again.
-    #[cfg(test)]
+    /// A group that `recover` has lost counts its numbers from zero again. Both the seed and the
+    /// jump of the numbers prevent that, so this switches both off.
     LostGroupBeginsAtZero,
     /// `recover` ignores what the directory knows of splits and merges.
     #[cfg(test)]

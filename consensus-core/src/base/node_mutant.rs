@@ -27,16 +27,16 @@ crate::base::bug_switch::mutants! {
         "restarts do not keep a timer from firing";
     /// A Zab leader begins a snapshot again whenever the follower acknowledges its epoch.
     #[cfg_attr(not(feature = "zab"), allow(dead_code))]
-    SnapshotRestarted = "node-snapshot-restarted", "whole_nodes_show_known_bugs",
+    SnapshotRestarted = "node-snapshot-restarted", "snapshot_slow.txt",
         "a snapshot arrives over a slow link";
     /// A Multi-Paxos learner repeats its requests at a fixed pace, however slow the answers are.
-    LearnerImpatient = "node-learner-impatient", "whole_nodes_show_known_bugs",
+    LearnerImpatient = "node-learner-impatient", "catch_up_slow.txt",
         "a Multi-Paxos node catches up over a slow link";
     /// A leader with a full disk stays if a node that its successor needs has missed an entry.
     FullLeaderStays = "node-full-leader-stays", "whole_nodes_show_known_bugs",
         "a leader with a full disk hands over to nodes with room";
     /// PBFT replicas never follow one that has left their view alone.
-    LeftAlone = "node-left-alone", "whole_nodes_show_known_bugs",
+    LeftAlone = "node-left-alone", "lone_replica_is_followed_once",
         "all correct PBFT replicas end up in one view";
     /// An atomic command that fails keeps its changes to the state.
     FailedCommandChangesState = "node-failed-command-changes-state", "whole_nodes_show_known_bugs",

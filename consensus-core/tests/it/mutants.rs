@@ -73,6 +73,13 @@ fn scripts_find_multi_paxos_bugs() {
     find_all::<KvHost<MultiPaxos>>("multi_paxos", Bug::of_multi_paxos());
 }
 
+// Goal: so is the rule by which a learner waits longer on a slow link.
+#[test]
+fn script_finds_an_impatient_learner() {
+    let bug = Bug::Node(NodeMutant::LearnerImpatient);
+    find::<KvHost<MultiPaxos>>("multi_paxos", bug.pinned_by(), bug);
+}
+
 fn find_all<H: Host>(folder: &str, bugs: impl Iterator<Item = Bug>) {
     bugs.for_each(|bug| find::<H>(folder, bug.pinned_by(), bug));
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use consensus_core::{
     Effect, Input, Submission, Ticket,
+    mutants::{Bug, NodeMutant},
     pbft::{Batch, Control, Message, NewView, PrePrepare, Suspect, View, ViewChange},
 };
 
 use crate::{
     group::{
-        NOW, TIMEOUT, batch, command, config, prepared, primary, proposal, propose, request,
-        view_change, watermark,
+        NOW, TIMEOUT, batch, command, config, config_with_bug, prepared, primary, proposal,
+        propose, request, view_change, watermark,
     },
     replica::Replica,
 };
@@ -53,6 +54,31 @@ fn lone_replica_keeps_up_with_the_old_view() {
         replica.commit(from, proposal(0, 1, batch("a").digest()));
     }
     assert!(replica.has_sent(|message| matches!(message, Message::FetchBatch(..))));
+}
+
+/// Lets replica 4 leave for a later view. Returns after how many timeouts `replica` follows it.
+fn timeouts_until_followed(replica: &mut Replica, view: u64) -> Option<u32> {
+    replica.receive(4, Message::ViewChange(view_change(4, view, Vec::new())));
+    replica.wait(Duration::ZERO);
+    (1..100).find(|_| {
+        replica.wait(TIMEOUT);
+        replica.view() == view
+    })
+}
+
+// Goal: the others follow a replica that has left their view alone, since it does not vote until
+// then. It may be faulty, so they take their time, and do not follow it again soon.
+#[test]
+fn lone_replica_is_followed_once() {
+    let mut replica = Replica::new(2);
+    assert_eq!(timeouts_until_followed(&mut replica, 1), Some(20));
+    replica.receive(3, Message::ViewChange(view_change(3, 1, Vec::new())));
+    assert!(replica.has_sent(|message| matches!(message, Message::NewView(_))));
+    assert_eq!(timeouts_until_followed(&mut replica, 2), None);
+
+    let bug = Bug::Node(NodeMutant::LeftAlone);
+    let mut replica = Replica::with_config(config_with_bug(2, Some(bug)));
+    assert_eq!(timeouts_until_followed(&mut replica, 1), None);
 }
 
 // Goal: positions without a prepared batch get null requests, up to the last one with a batch.

@@ -4,7 +4,7 @@ use std::hash::DefaultHasher;
 
 use consensus_core::{
     Effect, Effects, Index, Input, LogProtocol, Process, Time, Token,
-    mutants::Bug,
+    mutants::{Bug, NodeMutant},
     sim::StoreWorkload,
     snapshot::Cut,
     zab::{Message, Mutant, Notification, Standing, Zab},
@@ -13,7 +13,8 @@ use test_each_file::test_each_path;
 
 use crate::{
     host::{self, ListHost, ListProtocol},
-    random, runner,
+    random,
+    runner::{self, Ending},
 };
 
 impl ListProtocol for Zab {
@@ -30,6 +31,8 @@ test_each_path! {
 #[test]
 fn scripts_find_bugs() {
     host::find_bugs::<Zab>("zab");
+    let bug = Bug::Node(NodeMutant::SnapshotRestarted);
+    assert_eq!(runner::run_with_bug::<ListHost<Zab>>("zab", bug.pinned_by(), bug), Ending::Panic);
 }
 
 // Goal: the invariants hold, and histories are linearizable.

@@ -170,6 +170,7 @@ impl NodeView for ReplicaContext {
             && &*self.name != DIRECTORY
             && !self.kind.keeps_sagas
             && !KnownBug::LateGroupBeginsAtZero.is_back()
+            && !KnownBug::LostGroupBeginsAtZero.is_back()
     }
 
     fn is_present(&self, peer: NodeId) -> bool {

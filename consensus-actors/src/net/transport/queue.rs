@@ -280,8 +280,15 @@ mod tests {
             queue.push(vec![item(1, 1 << 20), item(2, 25), item(3, 25), item(2, 25)]);
             let mut frame = Vec::new();
             queue.fill(&mut frame);
-            assert_eq!(frame.len(), 3 * 13 + (1 << 20) + 2 * 25);
+            assert_eq!(frame.len(), 3 * 13 + (1 << 20) + 2 * 25, "a repeat waits too");
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "a repeat waits too")]
+    fn repeats_would_pile_up() {
+        KnownBug::put_back(Some(KnownBug::RepeatsQueued));
+        repeats_do_not_pile_up();
     }
 
     // Goal: on a slow link, other groups and calls pass the backlog of a group, and frames become

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::{
     callers,
+    observer::await_hand_over,
     operator::{Action, Operator},
     rest::{await_service, within},
     service::Service,
@@ -17,7 +18,8 @@ use super::{
 use crate::{
     node::{membership::request::MemberRole, regions::summary::describe_regions},
     testing::virtual_time::{
-        faults::{Cluster, end_all_faults},
+        faults::{Cluster, Outage, end_all_faults},
+        network::PartitionMode,
         random::Random,
     },
 };
@@ -39,6 +41,10 @@ pub(super) enum Missed {
     Learner,
     /// The node returns, but its disk fills up before it has caught up.
     Room,
+    /// The disk of a leader fills up. Its group then needs the node that returns.
+    FullLeader,
+    /// The link between two other nodes is cut, and the node stays away.
+    CutLink,
     /// Another node is replaced while it runs.
     Replacement,
 }
@@ -83,6 +89,8 @@ pub(super) async fn play(
             sleep(Duration::from_secs(3)).await;
             crash(service, &former_nodes);
         }
+        Missed::FullLeader => fill_disk_of_leader(service, random).await,
+        Missed::CutLink => return cut_link_between_running_nodes(service, random),
         Missed::Replacement => replace_running_node(operator, random).await,
         Missed::Room => {
             service.restart(absent);
@@ -98,6 +106,36 @@ pub(super) async fn play(
     }
     tracing::info!(target: "fault", "node {absent} returns");
     service.restart(absent);
+}
+
+/// Fills the disk of the node that leads the group of some key, and uses up the room in its journal.
+async fn fill_disk_of_leader(service: &Rc<Service>, random: &mut Random) {
+    let key = random.pick(&service.keys());
+    let group = service.observer.borrow().owner(key);
+    let Some(leader) = service.leader(&group).and_then(|leader| service.host(leader)) else {
+        return;
+    };
+    tracing::info!(target: "fault", "the disk of node {}, which leads {group}, is full", leader.id);
+    service.machines.count("disk of a leader filled");
+    service.machines.disk(leader.id).set_full(true);
+    for _ in 0..2 {
+        callers::fill_journals(service, &leader, key).await;
+    }
+}
+
+/// A third node may then hear a quorum that is not connected within itself.
+fn cut_link_between_running_nodes(service: &Service, random: &mut Random) {
+    let mut hosts = service.hosts();
+    random.shuffle(&mut hosts);
+    let [one, other, ..] = &hosts[..] else { return };
+    let cut = Outage::Partition {
+        side: vec![one.id],
+        others: vec![other.id],
+        is_one_way: false,
+        mode: PartitionMode::Lose,
+    };
+    service.machines.count("link cut during an absence");
+    cut.begin(service, Duration::MAX);
 }
 
 /// The replacement must not need the absent node, since all others are up.
@@ -123,7 +161,14 @@ async fn lose_directory_during_split(
 ) -> bool {
     let action = operator.begin_last_action();
     let is_interrupted = random.chance(400);
-    let pause = if is_interrupted { random.between(10, 400) } else { 8_000 };
+    let pause = if !is_interrupted {
+        8_000
+    } else if random.chance(500) {
+        await_hand_over(service).await;
+        random.between(0, 20)
+    } else {
+        random.between(10, 400)
+    };
     sleep(Duration::from_millis(pause)).await;
     let host = service.any_host(random).expect("the other nodes run");
     let regions = describe_regions(&host.shared(), None).regions;

@@ -6,11 +6,11 @@ use consensus_actors::{Family, eventual::Level};
 use tokio::time::sleep;
 
 use super::{
-    callers::fill_journals,
+    callers::{Work, call, fill_journals},
     operator::Action,
     plan::Plan,
     program::{FAMILIES, Page},
-    rest::{eventually, within},
+    rest::{await_end_of_work, await_service, eventually, within},
     service::{Host, Service, node_id},
     sessions::keep_token,
 };
@@ -19,7 +19,7 @@ use crate::{
     config::sharding::{Sharding, family_of},
     node::{directory::members::known_members, regions::summary::describe_regions},
     testing::virtual_time::{
-        faults::{CLOCK_ERROR_MAX, Outage},
+        faults::{CLOCK_ERROR_MAX, Cluster, Fault, Outage},
         machines::DATA,
         random::Random,
     },
@@ -106,6 +106,49 @@ pub(super) async fn check_later_write_wins(service: &Service) {
         let winner = eventually("a read of all replicas", read).await;
         assert_eq!(winner, Some(last_editor), "an earlier write wins, although clocks are right");
     }
+}
+
+/// Crashes a node amid its transactions while its clock is ahead, or all clocks are. After the
+/// correction, those transactions would expire only in hours, and must end long before.
+pub(super) async fn check_abandoned_transactions(service: &Rc<Service>, random: &mut Random) {
+    if !service.plan.faults.contains(&Fault::AllClocksAhead) {
+        return;
+    }
+    for work in [Work::Transfer, Work::Booking] {
+        if service.plan.work.contains(&work) {
+            crash_while_clocks_are_ahead(service, work, random).await;
+            await_service(service).await;
+            await_end_of_work(service, &service.hosts()[0]).await;
+        }
+    }
+}
+
+/// Crashes a node that does `work` without a pause. Then corrects the clocks, and restarts the node.
+async fn crash_while_clocks_are_ahead(service: &Rc<Service>, work: Work, random: &mut Random) {
+    let coordinator = service.any_host(random).expect("all nodes run");
+    tracing::info!(target: "fault", "node {} is to crash amid {work:?}", coordinator.id);
+    let nodes_ahead = if random.chance(300) { service.nodes() } else { vec![coordinator.id] };
+    for node in nodes_ahead {
+        service.machines.set_wall(node, CLOCK_ERROR_MAX as i64);
+    }
+    let caller = Rc::clone(service);
+    let handles = coordinator.handles.clone();
+    let mut caller_random = random.fork();
+    let transactions = coordinator.process.run(async move {
+        loop {
+            call(Rc::clone(&caller), handles.clone(), work, caller_random.fork()).await.ok();
+            sleep(Duration::from_millis(1)).await;
+        }
+    });
+    let crash = async {
+        sleep(Duration::from_millis(random.between(100, 400))).await;
+        service.machines.crash(coordinator.id, true);
+    };
+    tokio::join!(transactions, crash);
+    service.machines.count("crash amid transactions while clocks are ahead");
+
+    service.level_clocks();
+    service.restart(coordinator.id);
 }
 
 /// Returns whether the replicas of a family soon leave a node whose program drops that family.

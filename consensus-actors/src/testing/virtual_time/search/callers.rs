@@ -312,7 +312,7 @@ pub(super) fn account(service: &Service, families: &[Family<Account>], key: Key)
 }
 
 /// Makes one call on a node. Returns what to count.
-async fn call(
+pub(super) async fn call(
     service: Rc<Service>,
     handles: Handles,
     work: Work,
@@ -383,8 +383,10 @@ async fn call(
     }
 }
 
-async fn decide(service: &Service, handles: &Handles, random: &mut Random) -> Result {
-    let name = format!("name-{}", random.between(1, 12));
+pub(super) async fn decide(service: &Service, handles: &Handles, random: &mut Random) -> Result {
+    // Callers compete for a few names, and new ones keep coming, so some are decided late in a run.
+    let first_name = service.machines.moment() / 1_500;
+    let name = format!("name-{}", first_name + random.between(0, 5));
     let proposal = service.model.borrow_mut().new_id();
     let value = handles.node.decide(&name, &proposal).await?;
     service.model.borrow_mut().on_decision(name, value);

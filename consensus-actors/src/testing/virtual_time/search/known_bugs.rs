@@ -21,7 +21,6 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::RecoverIgnoresDirectory,
         KnownBug::MapChangesUnsplit,
         KnownBug::LongItemsDropped,
-        KnownBug::RepeatsQueued,
         KnownBug::RegionsOnlyFromOwnDirectory,
         KnownBug::HandOverNeedsDirectory,
         KnownBug::NoReserve,
@@ -38,7 +37,6 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::RemovalSkipsDrain,
         KnownBug::PreparedBatchesLost,
         KnownBug::EmptyLogRecovered,
-        KnownBug::VotesAfterGapLost,
         KnownBug::BackupMissesSplit,
         KnownBug::RecoverMissesFamily,
         KnownBug::DeadRelayKept,
@@ -111,24 +109,27 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
     let has_long_bounds =
         plan.sharding == Sharding::Range && plan.has_long_keys && plan.has_many_regions;
     let misses = |missed| plan.finale == Finale::Absence(missed);
+    // Under many faults, few groups are left that must serve.
+    let has_few_faults = plan.faults.len() <= 5;
     match bug {
         KnownBug::LostGroupBeginsAtZero => {
             is_sharded && plan.nodes >= 5 && plan.ending == Ending::Recover
         }
         KnownBug::RecoverIgnoresDirectory => {
-            misses(Missed::Split) && plan.ending == Ending::Recover
+            misses(Missed::Split) && plan.ending == Ending::Recover && !plan.ends_during_join
         }
         KnownBug::MapChangesUnsplit => has_long_bounds && plan.ending != Ending::None,
         KnownBug::LongItemsDropped => has_long_bounds || plan.protocol == Protocol::Pbft,
         KnownBug::RegionsOnlyFromOwnDirectory => misses(Missed::Split) && plan.nodes >= 6,
-        KnownBug::RepeatsQueued => misses(Missed::Growth),
+        // The protocols repeat too seldom to fill a link, so a test of the queue shows this one.
+        KnownBug::RepeatsQueued => false,
         KnownBug::HandOverNeedsDirectory => misses(Missed::Split),
         KnownBug::NoReserve => misses(Missed::Room),
-        KnownBug::NoDetours => freezes(plan, Fault::OneLink),
-        KnownBug::StreamTrustsReplica => freezes(plan, Fault::FullDisk),
+        KnownBug::NoDetours => plan.freezes(Fault::OneLink),
+        KnownBug::StreamTrustsReplica => misses(Missed::FullLeader),
         KnownBug::NewMemberRefused => plan.protocol == Protocol::Raft && misses(Missed::NewVoters),
         KnownBug::LocksOutlastWrongClock => {
-            plan.has_wrong_clocks() && plan.work.contains(&Work::Transfer)
+            plan.faults.contains(&Fault::AllClocksAhead) && plan.work.contains(&Work::Transfer)
         }
         KnownBug::VoteBeforeClaim | KnownBug::RefusalUnconfirmed => {
             plan.work.contains(&Work::Transfer)
@@ -139,37 +140,41 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::TransitionSkipsFamily | KnownBug::ServiceRunsForRepeat => false,
         KnownBug::LogTimeUnknown => plan.has_wrong_clocks() && is_sharded && plan.nodes > 3,
         KnownBug::DecisionsListedEarly => {
-            misses(Missed::Learner)
+            let changes_voters = [Action::Add, Action::Remove, Action::Replace]
+                .iter()
+                .any(|action| plan.actions.contains(action));
+            changes_voters
+                // A backup of regions waits for the directory.
+                && !is_sharded
+                && !plan.ends_during_join
                 && plan.ending == Ending::Restore
-                && plan.work.contains(&Work::Decision)
         }
         KnownBug::AnyNodeAbortsBranch | KnownBug::AbortedBranchVotesYes => {
             plan.work.contains(&Work::Booking)
         }
         KnownBug::CutOffPeersCount => {
-            plan.protocol == Protocol::Pbft && freezes(plan, Fault::OneLink)
+            plan.protocol == Protocol::Pbft && plan.liar.is_none() && misses(Missed::CutLink)
         }
         KnownBug::RemovalSkipsDrain => is_sharded && plan.actions.contains(&Action::Replace),
-        KnownBug::ResumeMissesSplit => is_sharded && plan.ending != Ending::None,
+        KnownBug::ResumeMissesSplit => {
+            let has_one_topic = plan.has_workflows || plan.has_people || plan.has_archive;
+            is_sharded && !has_one_topic && plan.ending != Ending::None
+        }
         KnownBug::PreparedBatchesLost => {
             plan.protocol == Protocol::Pbft && plan.ending == Ending::Recover
         }
         KnownBug::EmptyLogRecovered | KnownBug::RecoverMissesFamily => {
-            let adds_nodes =
-                [Action::Add, Action::Replace].iter().any(|action| plan.actions.contains(action));
-            adds_nodes
-                && is_sharded
-                && plan.finale == Finale::Frozen
-                && plan.ending == Ending::Recover
-        }
-        KnownBug::VotesAfterGapLost => {
-            plan.protocol == Protocol::MultiPaxos && is_sharded && plan.ending == Ending::Recover
+            is_sharded && plan.ends_during_join && plan.ending == Ending::Recover
         }
         KnownBug::BackupMissesSplit => {
-            is_sharded && plan.actions.contains(&Action::Add) && plan.ending == Ending::Restore
+            let has_splits = plan.has_many_regions || plan.actions.contains(&Action::Split);
+            is_sharded && has_splits && plan.ends_during_join && plan.ending == Ending::Restore
         }
         KnownBug::DeadRelayKept => {
-            freezes(plan, Fault::OneLink) && plan.nodes > 3 && plan.protocol != Protocol::Pbft
+            has_few_faults
+                && plan.freezes(Fault::OneLink)
+                && plan.nodes > 3
+                && plan.protocol != Protocol::Pbft
         }
         KnownBug::ProgramOnlyIgnored | KnownBug::AnyRangeAuthorized => {
             plan.work.contains(&Work::Connect)
@@ -228,6 +233,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::WipedNodeServesAlone
         | KnownBug::EmptyNodesOutvoteRestore
         | KnownBug::OutdatedDiskVotes
+        | KnownBug::VotesAfterGapLost
         | KnownBug::RecoverTrustsWipedDisk => false,
         // `scenarios/restores.rs` shows these.
         KnownBug::LateGroupBeginsAtZero
@@ -280,8 +286,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         }
         KnownBug::EventualNodeLeavesEarly => misses(Missed::Replacement) && plan.nodes == 3,
         KnownBug::SuccessorStaysLearner => {
-            plan.mistakes.contains(&Mistake::ReplaceRemoved)
-                && plan.actions.contains(&Action::Remove)
+            plan.mistakes.contains(&Mistake::ReplaceRemoved) && plan.nodes > 3
         }
         KnownBug::MarginOfMajorities => plan.quorums.is_some() && plan.nodes == 5,
         // `scenarios/members.rs` shows these.
@@ -293,7 +298,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
             plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::AllClocksAhead)
         }
         KnownBug::AbandonedBranchWaits => {
-            plan.has_wrong_clocks() && plan.work.contains(&Work::Booking)
+            plan.faults.contains(&Fault::AllClocksAhead) && plan.work.contains(&Work::Booking)
         }
         // Few runs remove a learner in the middle of a booking, so a scenario shows this one.
         KnownBug::RemovedLearnerLeavesBranch => false,
@@ -317,10 +322,13 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
             plan.work.contains(&Work::Scan)
         }
         NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,
-        NodeMutant::UnbuiltIndexAnswers
-        | NodeMutant::FailedReadAnswered
-        | NodeMutant::FailedReadApplied
-        | NodeMutant::CheckpointAppliedAgain => plan.storage_memory.is_some(),
+        NodeMutant::UnbuiltIndexAnswers | NodeMutant::CheckpointAppliedAgain => {
+            plan.storage_memory.is_some()
+        }
+        // A row that is cached hides the damage.
+        NodeMutant::FailedReadAnswered | NodeMutant::FailedReadApplied => {
+            plan.storage_memory.is_some_and(|bytes| bytes < 10_000)
+        }
         NodeMutant::CorrectedClockWins => plan.has_eventual_family && plan.has_wrong_clocks(),
         NodeMutant::LostPastAwaited => plan.has_eventual_family && plan.ending == Ending::Restore,
         NodeMutant::ReplyAppliedAgain
@@ -340,15 +348,8 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         NodeMutant::SlowTimeNotLogged => {
             plan.finale == Finale::RollingRestarts && plan.has_wrong_clocks()
         }
-        NodeMutant::SnapshotRestarted => plan.protocol == Protocol::Zab && misses(Missed::Growth),
-        NodeMutant::LearnerImpatient => {
-            plan.protocol == Protocol::MultiPaxos && misses(Missed::Growth)
-        }
         NodeMutant::FullLeaderStays => {
-            plan.protocol == Protocol::MultiPaxos && freezes(plan, Fault::FullDisk)
-        }
-        NodeMutant::LeftAlone => {
-            plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::OneWay)
+            plan.protocol == Protocol::MultiPaxos && misses(Missed::FullLeader)
         }
         NodeMutant::EmptyReplicaIsCurrent => {
             plan.protocol == Protocol::Raft && !is_sharded && plan.large_states > 0
@@ -358,9 +359,4 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         }
         _ => is_hunted(mutant),
     }
-}
-
-/// Returns whether a fault may be among those that are left in force.
-fn freezes(plan: &Plan, fault: Fault) -> bool {
-    plan.finale == Finale::Frozen && plan.faults.contains(&fault)
 }

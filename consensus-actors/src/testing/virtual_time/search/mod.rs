@@ -9,9 +9,10 @@
 //! 2. The faults freeze, and everything that has a majority must still be served (`progress.rs`).
 //!    In some runs, the frozen faults are those of a node that has missed a change (`absence.rs`).
 //! 3. Some runs found a new cluster from a backup or from some disks (`new_cluster.rs`), and repeat
-//!    the first two phases there.
+//!    the first two phases there. The old cluster may end at an awkward moment (`last_moments.rs`).
 //! 4. The faults end. Families on disk are then damaged or converted (`on_disk.rs`).
-//! 5. All work must be finished, and must have taken effect once (`rest.rs`).
+//! 5. All work must be finished, and must have taken effect once (`rest.rs`). So must the
+//!    transactions of a node that crashes while its clock is ahead (`aftermath.rs`).
 //! 6. Callers make requests that the cluster must refuse (`refusals.rs`).
 //! 7. The faults that have ended must have no effect any more (`aftermath.rs`).
 //!
@@ -36,6 +37,7 @@ mod erasure;
 mod exports;
 mod key_mistakes;
 mod known_bugs;
+mod last_moments;
 mod long_run;
 mod lookups;
 mod meters;
@@ -114,13 +116,14 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     let successor = match service.plan.ending {
         Ending::None => None,
         Ending::Restore => {
-            end_all_faults(&service);
-            service.level_clocks();
-            let backup = operator.last_backup().await;
+            let backup = last_moments::choose_backup(&mut operator, &mut random).await;
             aftermath::write_after_backup(&service).await;
             Some(new_cluster::restore(&service, backup))
         }
-        Ending::Recover => Some(new_cluster::recover(&service, &mut random)),
+        Ending::Recover => {
+            let joiner = last_moments::lose_cluster(&mut operator, &mut random).await;
+            Some(new_cluster::recover(&service, joiner, &mut random))
+        }
     };
     if let Some(successor) = successor {
         service = successor;
@@ -137,6 +140,7 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
         on_disk::play(&service, &mut random).await;
     }
     rest::check(&service, &mut random).await;
+    aftermath::check_abandoned_transactions(&service, &mut random).await;
     refusals::check(&service, &mut random).await;
     aftermath::check(&service, &mut random).await;
 }

@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use super::{
+    absence::Missed,
+    last_moments::Joiner,
     model::Lengths,
     operator::Backup,
-    plan::Plan,
+    plan::{Finale, Plan},
     program::FAMILIES,
     service::{Service, node_id},
 };
@@ -53,18 +55,16 @@ pub(super) fn restore(old: &Rc<Service>, backup: Backup) -> Rc<Service> {
 }
 
 /// Recovers from a random set of disks, and accepts the loss that the tool reports.
-pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
+pub(super) fn recover(
+    old: &Rc<Service>,
+    joiner: Option<Joiner>,
+    random: &mut Random,
+) -> Rc<Service> {
     let mut nodes = old.nodes();
     let has_spare_disk = tolerates_a_lost_disk(old);
     let had_all_disks = !old.lacks_disk.get();
     nodes.iter().for_each(|node| old.give_up(*node));
-    random.shuffle(&mut nodes);
-    // The oldest disk is the most misleading one.
-    let oldest = (0..nodes.len()).max_by_key(|place| old.machines.downtime(nodes[*place]));
-    if let Some(place) = oldest.filter(|_| random.chance(600)) {
-        nodes.swap(0, place);
-    }
-    let wanted = random.pick(&[1, 2, 2, nodes.len() - 1, nodes.len()]);
+    let wanted = choose_disks(old, &mut nodes, joiner.as_ref(), random);
 
     let mut survivors = Vec::new();
     let mut lost_disks = usize::from(!had_all_disks);
@@ -91,6 +91,9 @@ pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
     let losses = recovery.losses();
     tracing::info!(target: "phase", "recovers from the disks {used:?}, and loses {losses:?}");
     assert!(!is_complete || losses.is_empty(), "`recover` has enough disks, and loses {losses:?}");
+    if let Some(joiner) = joiner.filter(|joiner| used == [joiner.id]) {
+        check_loss_is_reported(&recovery, &joiner.missing_families);
+    }
     old.machines.count(match (is_complete, losses.is_empty()) {
         (true, _) => "recover with enough disks",
         (false, true) => "recover from a minority",
@@ -117,6 +120,43 @@ pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
     let workstation = new_workstation(old);
     recovery.write_seed(&workstation, &workstation.path(DATA)).expect("the seed is written");
     start_successor(old, plan, &workstation)
+}
+
+/// Orders the disks, and returns how many of the first readable ones are to be used.
+fn choose_disks(
+    service: &Service,
+    nodes: &mut [u64],
+    joiner: Option<&Joiner>,
+    random: &mut Random,
+) -> usize {
+    random.shuffle(nodes);
+    let oldest = nodes.iter().copied().max_by_key(|node| service.machines.downtime(*node));
+    let is_aimed = random.chance(600);
+    if let Some(joiner) = joiner.filter(|_| is_aimed) {
+        nodes.sort_by_key(|node| *node != joiner.id);
+        return random.pick(&[1, 1, 2]);
+    }
+    if is_aimed && service.plan.finale == Finale::Absence(Missed::Split) {
+        // The first disk has missed the split, and on the second, only the directory shows it.
+        let observer = service.observer.borrow();
+        nodes.sort_by_key(|node| (Some(*node) != oldest, observer.has_newest_region(*node)));
+        return 2;
+    }
+    if is_aimed {
+        // The oldest disk is the most misleading one.
+        nodes.sort_by_key(|node| Some(*node) != oldest);
+    }
+    random.pick(&[1, 2, 2, nodes.len() - 1, nodes.len()])
+}
+
+/// `recover` must name a loss in each family of which its disks have nothing.
+fn check_loss_is_reported(recovery: &Recovery, missing_families: &[&str]) {
+    let mut lost_groups = recovery.losses();
+    lost_groups.extend(recovery.spans.gaps.iter().map(|gap| gap.root.clone()));
+    for family in missing_families {
+        let is_reported = lost_groups.iter().any(|group| family_of(group) == Some(family));
+        assert!(is_reported, "`recover` has nothing of {family}, and reports only {lost_groups:?}");
+    }
 }
 
 /// Returns whether all disks but any one have every acknowledged command.

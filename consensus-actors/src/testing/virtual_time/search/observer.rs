@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     model::{Key, Lengths},
     program::FAMILIES,
-    service::{Host, Service},
+    service::{Host, Service, node_id},
 };
 use crate::{
     base::sync::lock,
@@ -179,6 +179,12 @@ impl Observer {
         self.memberships.values().map(|(_, members)| members)
     }
 
+    /// Returns whether a node has a replica of the region that was split off last.
+    pub(super) fn has_newest_region(&self, node: u64) -> bool {
+        let newest = self.memberships.iter().max_by_key(|(name, _)| root_of(name).1);
+        newest.is_some_and(|(_, (_, members))| members.is_member(node_id(node)))
+    }
+
     fn members(&self, group: &str) -> Option<&Membership> {
         self.memberships.get(group).map(|(_, members)| members)
     }
@@ -223,6 +229,22 @@ impl Observer {
         members.sort_unstable();
         members.dedup();
         members
+    }
+}
+
+/// Waits until some region has begun to give keys away, or for three seconds. A hand-over is so
+/// short that a fault or an action at a random time seldom meets it.
+pub(super) async fn await_hand_over(service: &Service) {
+    let gives_keys = |host: &Host| {
+        let groups = host.shared().groups.all();
+        groups.values().any(|group| lock(&group.log.status.giving).is_some())
+    };
+    let until = Instant::now() + Duration::from_secs(3);
+    while Instant::now() < until {
+        if service.hosts().iter().any(gives_keys) {
+            return service.machines.count("hand-over met");
+        }
+        sleep(Duration::from_millis(2)).await;
     }
 }
 

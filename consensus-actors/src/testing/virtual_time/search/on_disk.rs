@@ -6,14 +6,14 @@ use std::{rc::Rc, time::Duration};
 use tokio::time::sleep;
 
 use super::{
-    callers::Callers,
+    callers::{Callers, Work, call},
     rest::{await_service, eventually},
     service::{Service, node_id},
     storm::Storm,
     timeline::DAMAGE_INJECTED,
 };
 use crate::{
-    base::sync::lock,
+    base::{runtime::join_all, sync::lock},
     testing::virtual_time::{
         disk::PlannedFailure,
         faults::{Cluster, end_all_faults, start_if_stopped},
@@ -144,6 +144,9 @@ pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
     disk.set_congested(random.chance(500));
     let mut storm = Storm::new(service, random.fork());
     let earlier_files = chained_files(service, node);
+    if random.chance(400) {
+        damage_before_calls(service, node, random).await;
+    }
     let rounds_with_lost_writes = random.pick(&[0, 2]);
     for round in 0..3 {
         tracing::info!(target: "fault", "{DAMAGE_INJECTED} [{node}]");
@@ -163,6 +166,24 @@ pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
         storm.rage(Duration::from_secs(2)).await;
     }
     end_all_faults(service);
+}
+
+/// Damages the files of a node, and calls all keys through it at once. Otherwise a checkpoint would
+/// nearly always meet the damage before a query or a command does.
+async fn damage_before_calls(service: &Rc<Service>, node: u64, random: &mut Random) {
+    request_checkpoints(service, node);
+    sleep(Duration::from_millis(200)).await;
+    let Some(host) = service.host(node) else { return };
+    tracing::info!(target: "fault", "{DAMAGE_INJECTED} [{node}]");
+    for file in files_of_rows(service, node) {
+        service.machines.disk(node).flip_bits(file, 500);
+    }
+    service.machines.count("rows damaged before calls");
+    let work = random.pick(&[Work::Read, Work::Note]);
+    let calls = service.keys().into_iter().map(|_| {
+        host.process.run(call(Rc::clone(service), host.handles.clone(), work, random.fork()))
+    });
+    join_all(calls).await;
 }
 
 /// Updates all nodes to a release with another form of the states. The first node goes back to the

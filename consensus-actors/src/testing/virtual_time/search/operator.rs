@@ -12,6 +12,7 @@ use tokio::{
 use super::{
     mistakes::runbooks::return_to_abandoned_change,
     model::{Key, Lengths},
+    observer::await_hand_over,
     owners::{approve_everywhere, can_take_new_key, finish_approvals, is_latest_in_force},
     plan::OLDER_FRAMEWORK,
     program::{FAMILIES, LEDGER},
@@ -35,7 +36,7 @@ use crate::{
             splitting::{merge_region, split_region},
             summary::describe_regions,
         },
-        seed::format::Writer,
+        seed::format::{Part, Reader, Writer},
     },
     testing::virtual_time::{faults::Cluster, network::address, platform::spawn, random::Random},
 };
@@ -196,17 +197,8 @@ impl Operator {
         what: String,
         request: impl AsyncFnOnce(Arc<Shared>) -> Result<T> + 'static,
     ) -> Result<T> {
-        let no_answer = || Error::new(Code::Unreachable, "the node does not answer");
         let host = self.service.any_host(&mut self.random).ok_or_else(no_answer)?;
-        tracing::info!(target: "operator", "asks node {}: {what}", host.id);
-        let shared = host.shared();
-        let answer = host.process.run(async move { timeout(PATIENCE, request(shared)).await.ok() });
-        let answer = timeout(PATIENCE, answer).await.ok().flatten().flatten();
-        let result = answer.unwrap_or_else(|| Err(no_answer()));
-        if let Err(error) = &result {
-            tracing::info!(target: "operator", "{what} fails: {error}");
-        }
-        result
+        ask(&host, what, request).await
     }
 
     /// Only reads, apart from the snapshot. None of this may panic, whatever the faults are.
@@ -560,27 +552,8 @@ impl Operator {
     }
 
     pub(super) async fn save_backup(&mut self) -> Result {
-        let lengths = self.service.model.borrow().lengths();
-        let mut decisions = self.service.model.borrow().decisions();
-        let request = async |shared: Arc<Shared>| {
-            let backup = save::backup(shared, Duration::from_secs(2)).await?;
-            let has_warnings = backup.has_warnings();
-            let (sender, mut parts) = mpsc::channel(1 << 20);
-            backup.write(sender).await?;
-            let mut file = Writer::new(Vec::new());
-            while let Some(part) = parts.recv().await {
-                file.put(&part)?;
-            }
-            Ok((file.take_written().to_vec(), has_warnings))
-        };
-        let (bytes, has_warnings) = self.request("backup save".to_owned(), request).await?;
-        tracing::info!(target: "operator", "has saved a backup");
-        self.service.machines.count("backup");
-        if has_warnings {
-            decisions.clear();
-        }
-        super::exports::check_backup(&bytes, &lengths);
-        self.backup = Some(Backup { bytes, lengths, decisions });
+        let host = self.service.any_host(&mut self.random).ok_or_else(no_answer)?;
+        self.backup = Some(save_backup_on(&self.service, &host).await?);
         Ok(())
     }
 
@@ -632,6 +605,64 @@ impl Operator {
     }
 }
 
+/// Sends a request to one node, and writes its result into the timeline.
+async fn ask<T: 'static>(
+    host: &Host,
+    what: String,
+    request: impl AsyncFnOnce(Arc<Shared>) -> Result<T> + 'static,
+) -> Result<T> {
+    tracing::info!(target: "operator", "asks node {}: {what}", host.id);
+    let shared = host.shared();
+    let answer = host.process.run(async move { timeout(PATIENCE, request(shared)).await.ok() });
+    let answer = timeout(PATIENCE, answer).await.ok().flatten().flatten();
+    let result = answer.unwrap_or_else(|| Err(no_answer()));
+    if let Err(error) = &result {
+        tracing::info!(target: "operator", "{what} fails: {error}");
+    }
+    result
+}
+
+fn no_answer() -> Error {
+    Error::new(Code::Unreachable, "the node does not answer")
+}
+
+/// Lets one node take a backup, and checks that it has all that the callers knew before.
+pub(super) async fn save_backup_on(service: &Service, host: &Host) -> Result<Backup> {
+    let lengths = service.model.borrow().lengths();
+    let mut decisions = service.model.borrow().decisions();
+    let request = async |shared: Arc<Shared>| {
+        let backup = save::backup(shared, Duration::from_secs(2)).await?;
+        let has_warnings = backup.has_warnings();
+        let (sender, mut parts) = mpsc::channel(1 << 20);
+        backup.write(sender).await?;
+        let mut file = Writer::new(Vec::new());
+        while let Some(part) = parts.recv().await {
+            file.put(&part)?;
+        }
+        Ok((file.take_written().to_vec(), has_warnings))
+    };
+    let (bytes, has_warnings) = ask(host, "backup save".to_owned(), request).await?;
+    tracing::info!(target: "operator", "has saved a backup");
+    service.machines.count("backup");
+    if has_warnings {
+        decisions.clear();
+    }
+    super::exports::check_backup(&bytes, &lengths);
+    check_has_decisions(&bytes, &decisions);
+    Ok(Backup { bytes, lengths, decisions })
+}
+
+fn check_has_decisions(backup: &[u8], decisions: &BTreeMap<String, u64>) {
+    let mut missing = decisions.clone();
+    let mut parts = Reader::new(backup).expect("it is a backup");
+    while let Some(part) = parts.next_part().expect("the backup is whole") {
+        if let Part::Decision(name, _) = part {
+            missing.remove(&name);
+        }
+    }
+    assert!(missing.is_empty(), "a backup without warnings lacks the decisions {missing:?}");
+}
+
 /// Splits the family of a key at that key. The cluster has no faults.
 pub(super) async fn split_at(service: &Service, host: &Host, key: Key) {
     eventually("a split", async || {
@@ -649,7 +680,13 @@ pub(super) async fn resume(service: &Rc<Service>, random: &mut Random) {
     let mut action = None;
     if service.plan.sharding != Sharding::Fixed {
         action = Some(Operator::new(service, random.fork()).begin_last_action());
-        sleep(Duration::from_millis(random.between(0, 1_500))).await;
+        let pause = if random.chance(700) {
+            await_hand_over(service).await;
+            random.between(0, 25)
+        } else {
+            random.between(0, 1_500)
+        };
+        sleep(Duration::from_millis(pause)).await;
     }
     let host = service.hosts().swap_remove(0);
     eventually("resume", async || {

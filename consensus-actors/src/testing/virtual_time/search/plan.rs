@@ -155,6 +155,8 @@ pub(super) struct Plan {
     pub(super) key_mistakes: Vec<KeyMistake>,
     pub(super) finale: Finale,
     pub(super) ending: Ending,
+    /// Whether a node is just joining when the cluster is backed up or lost.
+    pub(super) ends_during_join: bool,
 }
 
 impl Plan {
@@ -205,6 +207,11 @@ impl Plan {
     /// Returns whether clocks may be wrong.
     pub(super) fn has_wrong_clocks(&self) -> bool {
         [Fault::ClockJump, Fault::AllClocksAhead].iter().any(|fault| self.faults.contains(fault))
+    }
+
+    /// Returns whether a fault may be among the random ones that are left in force.
+    pub(super) fn freezes(&self, fault: Fault) -> bool {
+        self.finale == Finale::Frozen && self.faults.contains(&fault)
     }
 
     /// Returns the bytes of the large states together. Each cluster of a run may add a growth.
@@ -275,6 +282,7 @@ impl Plan {
             key_mistakes: Vec::new(),
             finale: Finale::Frozen,
             ending: Ending::None,
+            ends_during_join: false,
         }
     }
 
@@ -323,8 +331,19 @@ impl Plan {
         // Each trip has an idempotency key, and all must be able to start.
         let can_have_trips = protocol != Protocol::Pbft && plan.idempotency_keys_max > 1_000;
         plan.has_trips = can_have_trips && random.chance(300);
-        // With numbers of their own, a new kind of mistake changes no run without mistakes.
-        plan.mistakes = Mistake::choose(&plan, &mut Random::new(!seed));
+        // With numbers of their own, a new choice among the following ones changes no other run.
+        let mut own_random = Random::new(!seed);
+        plan.mistakes = Mistake::choose(&plan, &mut own_random);
+        plan.ends_during_join =
+            plan.ending != Ending::None && !protocol.is_byzantine() && own_random.chance(250);
+        // Among random faults, these two are seldom left in force with a quorum beside them.
+        let aimed_faults =
+            [(Fault::FullDisk, Missed::FullLeader), (Fault::OneLink, Missed::CutLink)];
+        for (fault, missed) in aimed_faults {
+            if plan.freezes(fault) && !plan.is_lean && own_random.chance(250) {
+                plan.finale = Finale::Absence(missed);
+            }
+        }
         let is_eventual = plan.has_eventual_family && plan.sharding == Sharding::Fixed;
         if is_eventual && plan.mistakes.contains(&Mistake::ReplaceRunning) {
             plan.finale = Finale::Absence(Missed::Replacement);

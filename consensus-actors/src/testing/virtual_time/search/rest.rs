@@ -76,12 +76,7 @@ pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
     check_idempotency_keys(service, &host).await;
     check_transactions(service, random).await;
     check_names_and_trips(service, random).await;
-    eventually("the end of all work", async || {
-        check_desks(service, &host)?;
-        let statements = read_statements(service, &host).await?;
-        service.model.borrow().check(&statements, &lock(&service.outside))
-    })
-    .await;
+    await_end_of_work(service, &host).await;
     check_decisions(service, &host).await;
     check_visits(service).await;
     eventually("the placement of regions", async || check_placement(service, &host)).await;
@@ -92,6 +87,16 @@ pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
     for host in service.hosts() {
         check_disk(service, &host).await;
     }
+}
+
+/// Waits until each operation has taken effect wholly or not at all, and no key is locked.
+pub(super) async fn await_end_of_work(service: &Service, host: &Host) {
+    eventually("the end of all work", async || {
+        check_desks(service, host)?;
+        let statements = read_statements(service, host).await?;
+        service.model.borrow().check(&statements, &lock(&service.outside))
+    })
+    .await;
 }
 
 pub(super) async fn check_names_and_trips(service: &Rc<Service>, random: &mut Random) {

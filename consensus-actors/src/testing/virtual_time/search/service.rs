@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::NodeId;
+use consensus_core::{NodeId, Status};
 
 use super::{
     mistakes::settings::{self, WrongSetting},
@@ -410,6 +410,18 @@ impl Service {
         let mut hosts = self.hosts();
         random.shuffle(&mut hosts);
         hosts.pop()
+    }
+
+    pub(super) fn status(&self, node: u64, group: &str) -> Option<Status> {
+        Some(self.host(node)?.shared().groups.find(group)?.status())
+    }
+
+    /// Returns the node that leads the latest term of a group.
+    pub(super) fn leader(&self, group: &str) -> Option<u64> {
+        let nodes = self.nodes().into_iter();
+        let statuses = nodes.filter_map(|node| Some((node, self.status(node, group)?)));
+        let leaders = statuses.filter(|(_, status)| status.role == "leader");
+        leaders.max_by_key(|(_, status)| status.term).map(|(node, _)| node)
     }
 
     /// Returns the keys of both families.

@@ -261,34 +261,48 @@ fn hunt(bug: KnownBug) -> Result<(), String> {
         Some(seeds) => (None, seeds.start),
         None => (known_bugs::last_catch(bug), 0),
     };
-    let caught = recorded_seed
-        .and_then(|seed| first_failure(seed..seed + 1, Some(bug)))
-        .or_else(|| first_failure(first_seed..first_seed + SEEDS_FOR_A_BUG, Some(bug)));
-    let Some((seed, failure)) = caught else {
-        return Err(format!("{name} does not show in {SEEDS_FOR_A_BUG} seeds"));
+    let mut runs = 0;
+    let mut search = |seeds| {
+        let searched = run_until_failure(seeds, Some(bug));
+        runs += searched.runs;
+        searched.first_failure
     };
-    if let Some((_, fault)) = first_failure(seed..seed + 1, None) {
+    let caught = recorded_seed
+        .and_then(|seed| search(seed..seed + 1))
+        .or_else(|| search(first_seed..first_seed + SEEDS_FOR_A_BUG));
+    let Some((seed, failure)) = caught else {
+        return Err(format!("{name} does not show in {runs} runs of {SEEDS_FOR_A_BUG} seeds"));
+    };
+    if let Some((_, fault)) = run_until_failure(seed..seed + 1, None).first_failure {
         eprintln!("seed {seed} fails without {name} too: {fault}");
         eprintln!("{}", command_to_repeat(seed));
         return Err(format!("seed {seed} fails without {name} too"));
     }
-    eprintln!("{name} shows with seed {seed}: {failure}");
+    eprintln!("{name} shows within {runs} runs, with seed {seed}: {failure}");
     if recorded_seed != Some(seed) {
         eprintln!("to shorten the next hunt, put `{name} {seed}` into search/last_catches.txt");
     }
     Ok(())
 }
 
-/// Runs seeds until one fails. Returns that seed and its failure.
-fn first_failure(seeds: Range<u64>, bug: Option<KnownBug>) -> Option<(u64, String)> {
-    let mut found = None;
+#[derive(Default)]
+struct Searched {
+    /// How many seeds were run, and not skipped.
+    runs: u64,
+    /// The seed that has failed first, and its failure.
+    first_failure: Option<(u64, String)>,
+}
+
+fn run_until_failure(seeds: Range<u64>, bug: Option<KnownBug>) -> Searched {
+    let mut searched = Searched::default();
     run_seeds(seeds, bug, |seed, report| {
-        if found.is_none() {
-            found = report.failure.map(|failure| (seed, failure));
+        searched.runs += 1;
+        if searched.first_failure.is_none() {
+            searched.first_failure = report.failure.map(|failure| (seed, failure));
         }
-        found.is_none()
+        searched.first_failure.is_none()
     });
-    found
+    searched
 }
 
 // Goal: each recorded seed belongs to a bug that is hunted, and no bug has two. Otherwise a hunt

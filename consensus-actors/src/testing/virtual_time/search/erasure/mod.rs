@@ -180,7 +180,7 @@ pub(super) async fn play(mut service: Rc<Service>, random: &mut Random) {
     service = match service.plan.ending {
         Ending::None => service,
         Ending::Restore => restore(&service, random).await,
-        Ending::Recover => new_cluster::recover(&service, random),
+        Ending::Recover => new_cluster::recover(&service, None, random),
     };
     await_service(&service).await;
     operator::resume(&service, random).await;

@@ -126,6 +126,10 @@ pub(super) async fn replace_running(operator: &mut Operator) {
 
 /// Runs `replace` after `remove`. The operator then goes on with `add`, as the refusal advises.
 pub(super) async fn replace_removed(operator: &mut Operator) {
+    if operator.past_changes.is_empty() {
+        let node = any_node(operator);
+        operator.begin_change(Action::Remove, node).await;
+    }
     let Some(dead) = operator.past_changes.iter().find_map(MembershipRequest::removed_member)
     else {
         return;

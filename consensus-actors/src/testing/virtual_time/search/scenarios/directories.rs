@@ -2,11 +2,16 @@
 
 use std::{io, rc::Rc, time::Duration};
 
+use consensus_core::GroupId;
 use tokio::time::sleep;
 
-use super::lean::{add_name, add_name_once, on_three_nodes};
+use super::{
+    lean::{add_name, add_name_once, on_three_nodes},
+    run,
+};
 use crate::{
     base::known_bugs::KnownBug,
+    config::protocols::Protocol,
     node::backup::recover::{Recovery, Survivor},
     testing::{
         simulator::disk::TestDisk,
@@ -14,7 +19,9 @@ use crate::{
             faults::Cluster,
             machines::{DATA, client_machine},
             random::Random,
-            search::{mistakes::settings::WrongSetting, plan::Plan, service::Service},
+            search::{
+                mistakes::settings::WrongSetting, plan::Plan, program::NAMES, service::Service,
+            },
         },
     },
 };
@@ -279,4 +286,40 @@ fn recovery_notices_an_older_copy() {
 fn older_copy_would_vote_in_a_recovery() {
     KnownBug::put_back(Some(KnownBug::OutdatedDiskVotes));
     recovery_notices_an_older_copy();
+}
+
+// Goal: `recover` uses the votes of a Multi-Paxos replica that makes no usable copy by itself.
+// Method: only the nodes 1 and 2 have the last command. Node 2 is lost, and the snapshot of node 1
+// is damaged.
+#[test]
+fn recovery_uses_the_votes_of_an_unusable_copy() {
+    run(Plan { protocol: Protocol::MultiPaxos, ..Plan::lean(3) }, async |service, _| {
+        let names = GroupId::named(NAMES);
+        let first_node = service.running(1);
+        add_name(&first_node, 1).await;
+        let group = first_node.shared().groups.find(NAMES).expect("it is hosted");
+        group.take_snapshot().await.expect("the disk has room");
+        sleep(Duration::from_secs(10)).await;
+        service.machines.crash(3, false);
+        add_name(&first_node, 2).await;
+        let acknowledged = group.applied();
+
+        service.machines.crash(1, false);
+        let disk = service.machines.disk(1);
+        let snapshots = format!("{DATA}/snapshots/{:016x}", names.0);
+        for file in disk.list(&snapshots) {
+            disk.overwrite(format!("{snapshots}/{file}"), 0, b"damaged");
+        }
+        let recovery = plan_recovery(&service, &[1, 3]).expect("the disks are of one cluster");
+        assert!(recovery.survivors[0].groups[&names].is_err(), "the damage goes unnoticed");
+        let copy = recovery.survivors[1].groups[&names].as_ref().expect("node 3 has a copy");
+        assert!(copy.log.last() >= acknowledged, "an acknowledged command is lost");
+    });
+}
+
+#[test]
+#[should_panic(expected = "an acknowledged command is lost")]
+fn recovery_would_ignore_the_votes_of_an_unusable_copy() {
+    KnownBug::put_back(Some(KnownBug::VotesAfterGapLost));
+    recovery_uses_the_votes_of_an_unusable_copy();
 }

@@ -4,7 +4,6 @@
 use std::rc::Rc;
 
 use consensus_actors::Result;
-use consensus_core::Status;
 
 use super::run;
 use crate::testing::virtual_time::{
@@ -50,18 +49,6 @@ impl Service {
     pub(super) async fn bring_back(self: &Rc<Self>, node: u64) {
         self.restart(node);
         self.await_host(node).await;
-    }
-
-    pub(super) fn status(&self, node: u64, group: &str) -> Option<Status> {
-        Some(self.host(node)?.shared().groups.find(group)?.status())
-    }
-
-    /// Returns the node that leads the latest term of a group.
-    pub(super) fn leader(&self, group: &str) -> Option<u64> {
-        let nodes = self.nodes().into_iter();
-        let statuses = nodes.filter_map(|node| Some((node, self.status(node, group)?)));
-        let leaders = statuses.filter(|(_, status)| status.role == "leader");
-        leaders.max_by_key(|(_, status)| status.term).map(|(node, _)| node)
     }
 
     pub(super) async fn await_leader(&self, group: &str) -> u64 {

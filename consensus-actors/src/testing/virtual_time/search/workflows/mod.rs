@@ -88,7 +88,7 @@ pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
             return;
         }
         Ending::Restore => new_cluster::restore(service, operator.last_backup().await),
-        Ending::Recover => new_cluster::recover(service, random),
+        Ending::Recover => new_cluster::recover(service, None, random),
     };
     check_held(&successor, random).await;
     // After `recover`, the groups may be from different moments, so a run may need an operator.
