@@ -251,6 +251,8 @@ pub(crate) enum KnownBug {
     OutdatedNodeJoins,
     /// A peer is accepted before its incarnation is durable.
     IncarnationNotAwaited,
+    /// A greeting waits for a stalled disk even after its caller has given up.
+    GreetingOutlastsCaller,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

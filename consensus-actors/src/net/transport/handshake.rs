@@ -746,7 +746,16 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     let mut checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
     let process = identity.reports.disks().process_of(peer);
     if checked.is_ok() && wish == Wish::Link {
-        checked = identity.peer_table.await_stored_incarnation(peer).await;
+        // While the disk stalls, the peer gives up and calls again. Without a time limit, its
+        // abandoned greetings would use up the connections of this port.
+        let limit = if KnownBug::GreetingOutlastsCaller.is_back() {
+            Duration::MAX
+        } else {
+            GREETING_TIMEOUT
+        };
+        let stored = timeout(limit, identity.peer_table.await_stored_incarnation(peer));
+        let stalled = |_| io::Error::other(format!("the disk is too slow to record {peer}"));
+        checked = stored.await.map_err(stalled)?;
     }
     // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once
     // more.

@@ -273,9 +273,9 @@ struct NodeThreads {
     node: Thread,
     journal: Thread,
     archive: Thread,
-    /// Writes what the node knows of its peers' disks.
+    /// Writes the peer table, and what the node knows of its peers' disks.
     peers: Thread,
-    /// Whether the journal had records that it could not write before the node's end.
+    /// Whether writes may still have been waiting for the disk at the node's end.
     is_disk_stalled: bool,
 }
 
@@ -416,6 +416,9 @@ impl Running {
         let grace = stopped.await.unwrap_or_default();
         if !grace.is_zero() {
             threads.is_disk_stalled = !shutdown::prepare(&shared, &shared.records, grace).await;
+        }
+        if threads.is_disk_stalled {
+            shared.identity.peer_table.abandon_disk();
         }
         for (handle, task) in serving {
             handle.stop(false).await;

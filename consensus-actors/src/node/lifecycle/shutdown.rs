@@ -11,8 +11,8 @@ use crate::{group::hosted::Group, node::Shared, storage::journal::Records};
 /// The pause before a group that could not hand over its leadership tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Prepares the end of the node, for at most `grace`. Returns true if the journal has written
-/// everything that was queued.
+/// Prepares the end of the node, for at most `grace`. Returns true if everything that was queued
+/// for the disk has been written.
 pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
     let until = Instant::now() + crate::base::duration::bounded(grace);
     shared.request_gate.close();
@@ -36,6 +36,7 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
             group.log.status.unless_hanging(group.idle()).await;
         }
         records.flush().await;
+        shared.identity.peer_table.flush().await;
     };
     let is_complete = timeout_at(until, finish).await.is_ok();
     if !is_complete {

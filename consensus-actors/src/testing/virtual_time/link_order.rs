@@ -1,4 +1,4 @@
-//! Tests that a link between two nodes keeps the order of its items.
+//! Tests that a link between two nodes delivers its items, and keeps their order.
 
 use std::{
     sync::{Arc, Mutex},
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     base::{
         clock::{MachineTimeSource, NodeClock},
+        known_bugs::KnownBug,
         sync::lock,
     },
     net::transport::{
@@ -32,10 +33,20 @@ use crate::{
 };
 
 fn identity(node: u64, peer: u64) -> Identity {
-    let [node, peer] = [node, peer].map(|number| NodeId::new(number).expect("positive"));
-    let peers = SortedMap::from([(peer, Peer::default())]);
+    let identity = identity_on_stalled_disk(node, [(peer, Peer::default())]);
+    tokio::spawn(identity.peer_table.clone().store_changes());
+    identity
+}
+
+fn node_id(number: u64) -> NodeId {
+    NodeId::new(number).expect("positive")
+}
+
+/// Returns the identity of a node that never gets to store a change of its peer table.
+fn identity_on_stalled_disk(node: u64, peers: impl IntoIterator<Item = (u64, Peer)>) -> Identity {
+    let node = node_id(node);
+    let peers = SortedMap::from_iter(peers.into_iter().map(|(id, peer)| (node_id(id), peer)));
     let peer_table = PeerTable::new(node, true, peers, Box::new(NoStore));
-    tokio::spawn(peer_table.clone().store_changes());
     let failure_detector = FailureDetector::new(Duration::from_secs(5));
     let reports =
         Reports::new(NodeClock::start(Arc::new(MachineTimeSource)), Arc::default(), disks());
@@ -114,8 +125,7 @@ fn link_keeps_the_order() {
             dispatch,
             Arc::<NoClients>::default(),
         ));
-        let peer = NodeId::new(2).expect("positive");
-        let to = (peer, address(2).to_string());
+        let to = (node_id(2), address(2).to_string());
         let queue = Arc::new(Queue::new(&Limits::REAL));
         let link = Link::launch(
             Dialer::new(network.of(from), None),
@@ -144,4 +154,48 @@ fn link_keeps_the_order() {
         assert!(numbers.ends_with(&(EACH + 1..=2 * EACH).collect::<Vec<_>>()), "items were lost");
         listening.abort();
     });
+}
+
+// Goal: a node whose disk stalls keeps accepting known peers, however long a new one calls in vain.
+#[test]
+fn new_peer_does_not_use_up_the_port_during_a_stall() {
+    paused(async {
+        let network = TestNetwork::new(Random::new(1));
+        let run_of = |node| NodeRun { node, generation: 1 };
+        let dispatch = Dispatch::default();
+        let senders = Arc::new(ReceivedNumbers::default());
+        dispatch.add(GroupId(1), Arc::clone(&senders) as Arc<dyn GroupReceiver>);
+        let known_peer = Peer { incarnation: Some(1), ..Peer::default() };
+        spawn_local(listen(
+            Box::new(network.listen(run_of(2))),
+            identity_on_stalled_disk(2, [(1, Peer::default()), (3, known_peer)]),
+            Dialer::new(network.of(run_of(2)), None),
+            dispatch,
+            Arc::<NoClients>::default(),
+        ));
+        let send_own_number = async |node: u64| {
+            let dialer = Dialer::new(network.of(run_of(node)), None);
+            let to = (node_id(2), address(2).to_string());
+            let queue = Arc::new(Queue::new(&Limits::REAL));
+            let link = Link::launch(dialer, identity(node, 2), to, Arc::clone(&queue));
+            sleep(Duration::from_secs(1)).await;
+            let bytes = Bytes::copy_from_slice(&node.to_le_bytes());
+            queue.push(vec![Item { group: GroupId(1), kind: Kind::Message, bytes }]);
+            link.do_send(ItemsWaiting);
+            link
+        };
+
+        let _new_link = send_own_number(1).await;
+        sleep(Duration::from_secs(3_600)).await;
+        let _known_link = send_own_number(3).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(*lock(&senders.0), [3], "only the known peer gets through");
+    });
+}
+
+#[test]
+#[should_panic(expected = "only the known peer gets through")]
+fn abandoned_greetings_would_use_up_the_port() {
+    KnownBug::put_back(Some(KnownBug::GreetingOutlastsCaller));
+    new_peer_does_not_use_up_the_port_during_a_stall();
 }

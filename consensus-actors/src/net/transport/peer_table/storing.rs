@@ -5,7 +5,10 @@
 
 use std::{
     io,
-    sync::{Mutex, PoisonError, RwLock, RwLockReadGuard},
+    sync::{
+        Mutex, PoisonError, RwLock, RwLockReadGuard,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use consensus_core::{NodeId, sorted::SortedMap};
@@ -56,6 +59,8 @@ pub(super) struct Storing {
     write_requested: Notify,
     write_ended: Notify,
     stored: Mutex<Stored>,
+    /// Whether the node has ended without waiting for its disk.
+    is_disk_abandoned: AtomicBool,
 }
 
 struct Stored {
@@ -73,6 +78,7 @@ impl Storing {
             write_requested: Notify::new(),
             write_ended: Notify::new(),
             stored,
+            is_disk_abandoned: AtomicBool::new(false),
         }
     }
 
@@ -92,12 +98,33 @@ impl PeerTable {
         loop {
             self.0.storing.write_requested.notified().await;
             self.write_to(self.0.storing.store().as_ref());
+            self.0.storing.write_ended.notify_waiters();
         }
+    }
+
+    /// Waits for a turn of [`Self::store_changes`], and so for any write that holds up its thread.
+    pub(crate) async fn flush(&self) {
+        let write_ended = self.0.storing.write_ended.notified();
+        self.0.storing.request_write();
+        write_ended.await;
+    }
+
+    /// Tells [`Self::close`] that the disk may have stalled, so that it neither writes nor waits.
+    pub(crate) fn abandon_disk(&self) {
+        self.0.storing.is_disk_abandoned.store(true, Ordering::Release);
     }
 
     /// Releases the store. The node has ended, and another one may use its data directory.
     pub(crate) fn close(&self) {
-        let mut store = self.0.storing.store.write().unwrap_or_else(PoisonError::into_inner);
+        let storing = &self.0.storing;
+        if storing.is_disk_abandoned.load(Ordering::Acquire) {
+            // If a write is still in progress, the data directory must stay locked.
+            if let Ok(mut store) = storing.store.try_write() {
+                *store = Box::new(Closed);
+            }
+            return;
+        }
+        let mut store = storing.store.write().unwrap_or_else(PoisonError::into_inner);
         self.write_to(store.as_ref());
         *store = Box::new(Closed);
     }
@@ -115,7 +142,6 @@ impl PeerTable {
                 lock(stored).error = Some(error.to_string());
             }
         }
-        self.0.storing.write_ended.notify_waiters();
     }
 
     /// Waits until the incarnation of a peer is durable. No vote of that peer may count earlier,
@@ -128,13 +154,11 @@ impl PeerTable {
         let incarnation = incarnation_in(&lock(&self.0.inner).peers);
         let storing = &self.0.storing;
         loop {
-            let write_ended = storing.write_ended.notified();
             let is_stored = incarnation_in(&lock(&storing.stored).peers) == incarnation;
             if is_stored || KnownBug::IncarnationNotAwaited.is_back() {
                 return Ok(());
             }
-            storing.request_write();
-            write_ended.await;
+            self.flush().await;
             if let Some(error) = &lock(&storing.stored).error {
                 let reason = format!("cannot store the incarnation of {peer}: {error}");
                 return Err(PeerRejection::new(Cause::Mistaken, reason));

@@ -201,6 +201,23 @@ async fn first_contact_waits_for_the_store() {
     peer_table.await_stored_incarnation(node(2)).await.expect("it needs no write");
 }
 
+// Goal: a node whose disk stalls can end, whether a write is in progress or still to be done. Its
+// store is released only if no write is in progress.
+#[test]
+fn abandoned_disk_is_neither_awaited_nor_written() {
+    let (peer_table, store, _) = three_nodes();
+    let is_released = || Arc::strong_count(&store.0) == 1;
+    let write_in_progress = peer_table.0.storing.store();
+    peer_table.abandon_disk();
+    peer_table.close();
+    assert!(!is_released());
+
+    drop(write_in_progress);
+    peer_table.close();
+    assert!(is_released());
+    assert!(lock(&store.0).is_empty(), "the table was written");
+}
+
 #[test]
 #[should_panic(expected = "a restart would forget the incarnation")]
 fn hasty_first_contact_is_found() {

@@ -210,6 +210,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::OutdatedNodeJoins => false,
         // No simulated node comes back without its disk, so a test of the peer table shows this one.
         KnownBug::IncarnationNotAwaited => false,
+        // This needs a stall of half an hour, which `link_order.rs` has.
+        KnownBug::GreetingOutlastsCaller => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.
