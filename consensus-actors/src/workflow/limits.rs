@@ -35,7 +35,7 @@ pub(super) const CONCURRENT_STEPS_MAX: usize = 32;
 /// default, and so do many payment providers.
 pub(super) const REPEATED_WORK_AGE_MAX: Duration = Duration::from_secs(18 * 3_600);
 
-/// The node that runs a step can only estimate the time in the log. So much of an error is kept.
+/// A step may end this far ahead of the log's time, because its node can only estimate that time.
 pub(super) const TIME_LEAD_MAX: Duration = Duration::from_secs(1);
 
 /// A run counts as stuck once so many restarts in a row have interrupted one operation.

@@ -352,8 +352,8 @@ impl Record {
             && finish.at > cx.now() + TIME_LEAD_MAX
             && !WorkflowBug::FinishAheadOfLog.is_back()
         {
-            // Clocks were corrected before their time reached the log. The function has gone on
-            // with that time, and may have planned a sleep from it. So it is replayed.
+            // The step ended while the clocks were ahead, and they have been set back since. The
+            // function may have planned a sleep from the wrong time, so it is replayed.
             finish.at = cx.now();
             next = None;
         }

@@ -130,8 +130,8 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
 }
 
 /// Returns the node to which this one must hand over the directory, because it was removed from the
-/// cluster. A new node may refuse that member, which then cannot add it: under PBFT, or with the
-/// previous release.
+/// cluster. A new node may refuse connections from a removed member, and such a leader could never
+/// add it to the directory.
 fn next_leader(node: &Shared, state: &Directory, log_members: &Membership) -> Option<NodeId> {
     if !state.members().is_retired(node.id) || KnownBug::RemovedNodeLeadsDirectory.is_back() {
         return None;

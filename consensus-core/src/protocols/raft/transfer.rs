@@ -205,9 +205,9 @@ impl Leader {
         preferred.max_by_key(|successor| successor.priority).map(|successor| successor.node)
     }
 
-    /// Tells whether this replica's disk is full and a majority of the voters can take commands
-    /// without it. An election needs their disks, too. Followers have an election timeout to report
-    /// that their disks are full.
+    /// Tells whether this replica's disk is full, and a majority of the voters can take commands
+    /// without it once they have caught up. An election needs their disks, too. Followers have an
+    /// election timeout to report that their disks are full.
     fn should_leave_full_disk(&mut self, state: &State, now: Time) -> bool {
         if !state.storage_full() {
             self.transfer_candidates.full_since = None;
