@@ -33,6 +33,9 @@ fn scripts_find_bugs() {
     host::find_bugs::<Zab>("zab");
     let bug = Bug::Node(NodeMutant::SnapshotRestarted);
     assert_eq!(runner::run_with_bug::<ListHost<Zab>>("zab", bug.pinned_by(), bug), Ending::Panic);
+    // That script is for the follower's half of the rule, and this one is for the leader's.
+    let ending = runner::run_with_bug::<ListHost<Zab>>("zab", "snapshot_under_way.txt", bug);
+    assert_eq!(ending, Ending::OtherTrace);
 }
 
 // Goal: the invariants hold, and histories are linearizable.
