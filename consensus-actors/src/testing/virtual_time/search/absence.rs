@@ -12,13 +12,13 @@ use super::{
     callers,
     observer::await_hand_over,
     operator::{Action, Operator},
-    rest::{await_service, within},
+    rest::within,
     service::Service,
 };
 use crate::{
     node::{membership::request::MemberRole, regions::summary::describe_regions},
     testing::virtual_time::{
-        faults::{Cluster, Outage, end_all_faults},
+        faults::{Cluster, Outage},
         network::PartitionMode,
         random::Random,
     },
@@ -57,10 +57,7 @@ pub(super) async fn play(
     random: &mut Random,
 ) {
     tracing::info!(target: "phase", "a node misses this: {missed:?}");
-    end_all_faults(service);
-    service.level_clocks();
-    operator.finish().await;
-    await_service(service).await;
+    operator.return_to_normal().await;
     let former_nodes = service.nodes();
     // Several protocols give the node with the lowest id a special part.
     let absent = if random.chance(400) { former_nodes[0] } else { random.pick(&former_nodes) };

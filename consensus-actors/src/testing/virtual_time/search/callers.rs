@@ -311,7 +311,7 @@ pub(super) fn account(service: &Service, families: &[Family<Account>], key: Key)
     families[key.family].at(service.text_of(key))
 }
 
-/// Makes one call on a node. Returns what to count.
+/// Makes one call on a node, to any key. Returns what to count.
 pub(super) async fn call(
     service: Rc<Service>,
     handles: Handles,
@@ -319,6 +319,17 @@ pub(super) async fn call(
     mut random: Random,
 ) -> Result<&'static str> {
     let key = random.pick(&service.keys());
+    call_key(service, handles, key, work, random).await
+}
+
+/// Like [`call`], but work on a single state goes to `key`.
+pub(super) async fn call_key(
+    service: Rc<Service>,
+    handles: Handles,
+    key: Key,
+    work: Work,
+    mut random: Random,
+) -> Result<&'static str> {
     let other = random.pick(&service.keys());
     let account = account(&service, &handles.families, key);
     let send = async |effect, what, command: &dyn Fn(u64) -> Call<Receipt>| {

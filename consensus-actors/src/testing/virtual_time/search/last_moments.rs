@@ -15,7 +15,6 @@ use super::{
     model::Effect,
     operator::{Action, Backup, Operator, save_backup_on},
     program::FAMILIES,
-    rest::await_service,
     service::{Host, Service},
 };
 use crate::{
@@ -47,8 +46,7 @@ pub(super) async fn choose_backup(operator: &mut Operator, random: &mut Random) 
     end_all_faults(&service);
     service.level_clocks();
     let hasty_backup = if service.plan.ends_during_join {
-        let first_backup = async |joiner: Host| first_backup_of(&service, joiner.id).await;
-        during_join(operator, random, first_backup).await
+        back_up_during_join(operator, random).await
     } else if random.chance(400) {
         back_up_amid_restarts(&service, random).await
     } else {
@@ -61,6 +59,21 @@ pub(super) async fn choose_backup(operator: &mut Operator, random: &mut Random) 
         }
         None => operator.last_backup().await,
     }
+}
+
+/// Adds a node, and returns the first backup that it can take.
+async fn back_up_during_join(operator: &mut Operator, random: &mut Random) -> Option<Backup> {
+    let service = Rc::clone(&operator.service);
+    // A node treats a family as sharded only once it has stored that fact. With a slow disk, this
+    // happens in the middle of the backup.
+    let sync_delay = Duration::from_millis(random.pick(&[0, 20, 100, 300]));
+    let first_backup = async |joiner: Host| {
+        service.machines.disk(joiner.id).set_sync_delay(sync_delay);
+        first_backup_of(&service, joiner.id).await
+    };
+    let backup = during_join(operator, random, first_backup).await;
+    end_all_faults(&service);
+    backup
 }
 
 /// Lets a node miss a decision. Then restarts all other nodes a few times, and asks that node for a
@@ -151,10 +164,7 @@ async fn during_join<T>(
     meanwhile: impl AsyncFnOnce(Host) -> T,
 ) -> Option<T> {
     let service = Rc::clone(&operator.service);
-    end_all_faults(&service);
-    service.level_clocks();
-    operator.finish().await;
-    await_service(&service).await;
+    operator.return_to_normal().await;
     let addition = operator.prepare_change(Action::Add, service.nodes()[0])?;
     let (new_node, _) = addition.new_node().expect("an addition has a new node");
     let joiner = service.await_host(new_node.number()).await;

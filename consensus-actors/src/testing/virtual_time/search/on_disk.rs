@@ -6,7 +6,7 @@ use std::{rc::Rc, time::Duration};
 use tokio::time::sleep;
 
 use super::{
-    callers::{Callers, Work, call},
+    callers::{Callers, Work, call_key},
     rest::{await_service, eventually},
     service::{Service, node_id},
     storm::Storm,
@@ -180,8 +180,9 @@ async fn damage_before_calls(service: &Rc<Service>, node: u64, random: &mut Rand
     }
     service.machines.count("rows damaged before calls");
     let work = random.pick(&[Work::Read, Work::Note]);
-    let calls = service.keys().into_iter().map(|_| {
-        host.process.run(call(Rc::clone(service), host.handles.clone(), work, random.fork()))
+    let calls = service.keys().into_iter().map(|key| {
+        let handles = host.handles.clone();
+        host.process.run(call_key(Rc::clone(service), handles, key, work, random.fork()))
     });
     join_all(calls).await;
 }

@@ -16,7 +16,7 @@ use super::{
     owners::{approve_everywhere, can_take_new_key, finish_approvals, is_latest_in_force},
     plan::OLDER_FRAMEWORK,
     program::{FAMILIES, LEDGER},
-    rest::eventually,
+    rest::{await_service, eventually},
     service::{Host, Service, Setup, node_id},
     successes::{Incoming, check_drained},
 };
@@ -38,7 +38,12 @@ use crate::{
         },
         seed::format::{Part, Reader, Writer},
     },
-    testing::virtual_time::{faults::Cluster, network::address, platform::spawn, random::Random},
+    testing::virtual_time::{
+        faults::{Cluster, end_all_faults},
+        network::address,
+        platform::spawn,
+        random::Random,
+    },
 };
 
 /// How long the operator waits for the answer to a request.
@@ -567,6 +572,14 @@ impl Operator {
             .await;
         }
         self.backup.take().expect("it was saved")
+    }
+
+    /// Ends all faults, completes all that was begun, and waits until the cluster serves.
+    pub(super) async fn return_to_normal(&mut self) {
+        end_all_faults(&self.service);
+        self.service.level_clocks();
+        self.finish().await;
+        await_service(&self.service).await;
     }
 
     /// Completes all that was begun, and undoes what keeps the cluster from its normal state.

@@ -17,7 +17,7 @@ use super::{
     operator::Operator,
     plan::Finale,
     program::{FIRED, LEDGER, Receipt},
-    rest::{await_service, leftover_replicas, within},
+    rest::{leftover_replicas, within},
     service::{Host, Service, node_id},
     subscribers::Subscribers,
 };
@@ -25,11 +25,7 @@ use crate::{
     base::runtime::join_all,
     config::protocols::Protocol,
     node::{health::readiness::unready_reason, regions::drain_and_move::has_placed_family},
-    testing::virtual_time::{
-        faults::{Cluster, end_all_faults},
-        platform::spawn,
-        random::Random,
-    },
+    testing::virtual_time::{faults::Cluster, platform::spawn, random::Random},
 };
 
 /// How long the nodes get to notice the frozen faults, before timers are set.
@@ -431,10 +427,7 @@ async fn check_timer_under_restarts(
 ) {
     const AFTER: Duration = Duration::from_secs(8);
     tracing::info!(target: "phase", "the nodes restart in turn");
-    end_all_faults(service);
-    service.level_clocks();
-    operator.finish().await;
-    await_service(service).await;
+    operator.return_to_normal().await;
     let key = Key { number: 0, ..random.pick(&service.keys()) };
     let host = service.hosts().swap_remove(0);
     let Some((id, _)) = set_timer(service, &host, key, AFTER).await else { return };
