@@ -1,10 +1,13 @@
-// Preloaded into a node. Its disk is slow or full, or its clock is wrong, while a file in its directory says so.
+// Preloaded into a node. Its disk is slow, stalled or full, or its clock is wrong, while a file in its directory says so.
 #include <errno.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
 int fdatasync(int file) {
+    while (access("disk-is-stalled", F_OK) == 0) {
+        usleep(10000);
+    }
     if (access("disk-is-slow", F_OK) == 0) {
         usleep(150000);
     }

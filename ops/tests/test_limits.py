@@ -1,4 +1,4 @@
-"""Nodes that run out of disk space, memory or connections."""
+"""Nodes that run out of disk space, memory or connections, or whose disk stalls."""
 
 import http.client
 import re
@@ -57,6 +57,31 @@ class Disk(Case):
         (self.alone.home / "disk-is-full").unlink()
         self.alone.await_ready()
         self.alone.call("put", "shelf", at=2, text="")
+
+
+class StalledDisk(Case):
+    def test_sigterm_ends_a_node_that_is_recording_a_new_peer(self):
+        nodes = start(self.cluster(program="counter", shutdown_grace="1s"))
+        leader = nodes[nodes[0].status("hits")["leader"] - 1]
+        stalled = next(node for node in nodes if node is not leader)
+        (stalled.home / "disk-is-stalled").touch()
+        learner = self.node(4, "counter")
+        learner.start(join=leader.peer, listen=learner.peer)
+        eventually(lambda: leader.get("/v1/members")["waiting"])
+        leader.cli("add", learner.id, learner.peer, "--learner", "--yes", "--wait=40s")
+        # The draft is renamed only after its sync.
+        eventually((stalled.data / "identity.json.new").exists)
+        leader.call("add", "hits", by=7)
+
+        stalled.process.terminate()
+        self.assertEqual(stalled.process.wait(30), 0)
+        self.assertIn("the node ends before its shutdown is complete", stalled.log())
+
+        stalled.process.communicate()
+        (stalled.home / "disk-is-stalled").unlink()
+        start([stalled])
+        self.assertEqual(stalled.query("get", "hits"), 7)
+        eventually(lambda: "n4" in stalled.cli("members"))
 
 
 class Memory(Case):

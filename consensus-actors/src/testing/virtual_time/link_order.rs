@@ -12,6 +12,7 @@ use tokio::{task::spawn_local, time::sleep};
 use super::{
     lone_replica::disks,
     network::{NodeRun, TestNetwork, address},
+    node_id,
     platform::paused,
     random::Random,
 };
@@ -36,10 +37,6 @@ fn identity(node: u64, peer: u64) -> Identity {
     let identity = identity_on_stalled_disk(node, [(peer, Peer::default())]);
     tokio::spawn(identity.peer_table.clone().store_changes());
     identity
-}
-
-fn node_id(number: u64) -> NodeId {
-    NodeId::new(number).expect("positive")
 }
 
 /// Returns the identity of a node that never gets to store a change of its peer table.

@@ -23,6 +23,7 @@ use tokio::{
 
 use super::{
     name_list::{NameList, Queries, Standing, entry},
+    node_id,
     platform::paused,
 };
 use crate::{
@@ -131,7 +132,7 @@ fn decided(index: Index, name: u64) -> Decided {
 /// Starts a replica alone and sends it a read, which becomes ready at index 1. Checks that the read
 /// waits.
 async fn reading() -> (Addr<Replica<NameList>>, JoinHandle<Result<Standing>>) {
-    let node = NodeId::new(1).expect("positive");
+    let node = node_id(1);
     let protocol = Arc::new(Tickets::default());
     let replica = start_replica(node, &protocol);
     let client = Client::from(replica.clone());
@@ -178,7 +179,7 @@ fn read_waits_until_its_index_is_restored() {
 fn mailbox_of_a_replica_is_bounded() {
     const PLACES: usize = 65_536;
     paused(async {
-        let node = NodeId::new(1).expect("positive");
+        let node = node_id(1);
         let client = Client::from(start_replica(node, &Arc::default()));
         let mut cx = Context::from_waker(Waker::noop());
         let mut ask = || {
@@ -204,7 +205,7 @@ fn mailbox_of_a_replica_is_bounded() {
 fn backlog_of_a_replica_is_bounded() {
     const ENTRIES_MAX: u64 = 1 << 18;
     paused(async {
-        let node = NodeId::new(1).expect("positive");
+        let node = node_id(1);
         let protocol = Arc::new(Tickets::default());
         let replica = start_replica(node, &protocol);
         let decided = |index| Decided { index: Index(index), command: None, ticket: None };

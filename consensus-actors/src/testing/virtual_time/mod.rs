@@ -15,7 +15,7 @@ mod search;
 use std::marker::PhantomData;
 
 use actix::{Handler, Message};
-use consensus_core::StateMachine;
+use consensus_core::{NodeId, StateMachine};
 
 use super::simulator::{disk, faults, machines, network, panics, platform, random, tally};
 use crate::group::replica::{Mail, Replica};
@@ -23,6 +23,10 @@ use crate::group::replica::{Mail, Replica};
 /// Simulated nodes never wait, so a large part of their time goes into allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+pub(crate) fn node_id(node: u64) -> NodeId {
+    NodeId::new(node).expect("ids begin at 1")
+}
 
 /// Asks a replica for its state.
 pub(crate) struct Inspect<S>(PhantomData<S>);

@@ -43,14 +43,12 @@ pub(super) struct Joiner {
 /// a node can take while it joins, or while all other nodes start.
 pub(super) async fn choose_backup(operator: &mut Operator, random: &mut Random) -> Backup {
     let service = Rc::clone(&operator.service);
-    end_all_faults(&service);
-    service.level_clocks();
     let hasty_backup = if service.plan.ends_during_join {
         back_up_during_join(operator, random).await
-    } else if random.chance(400) {
-        back_up_amid_restarts(&service, random).await
     } else {
-        None
+        end_all_faults(&service);
+        service.level_clocks();
+        if random.chance(400) { back_up_amid_restarts(&service, random).await } else { None }
     };
     match hasty_backup {
         Some(backup) => {
@@ -61,7 +59,7 @@ pub(super) async fn choose_backup(operator: &mut Operator, random: &mut Random) 
     }
 }
 
-/// Adds a node, and returns the first backup that it can take.
+/// Ends all faults, adds a node, and returns the first backup that it can take.
 async fn back_up_during_join(operator: &mut Operator, random: &mut Random) -> Option<Backup> {
     let service = Rc::clone(&operator.service);
     // A node treats a family as sharded only once it has stored that fact. With a slow disk, this
@@ -72,6 +70,7 @@ async fn back_up_during_join(operator: &mut Operator, random: &mut Random) -> Op
         first_backup_of(&service, joiner.id).await
     };
     let backup = during_join(operator, random, first_backup).await;
+    // The new node's disk and link may still be slow, and a later backup needs a normal cluster.
     end_all_faults(&service);
     backup
 }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{NodeId, Status};
+use consensus_core::Status;
 
 use super::{
     mistakes::settings::{self, WrongSetting},
@@ -20,6 +20,7 @@ use super::{
     rest::eventually,
     trips::Agency,
 };
+pub(super) use crate::testing::virtual_time::node_id;
 use crate::{
     api::builder::NodeBuilder,
     config::{Size, placement::Placement, protocols::Protocol, sharding::Sharding, table},
@@ -447,10 +448,6 @@ impl Service {
 /// Returns the zone of a node, for plans with zones.
 pub(super) fn zone_of(node: u64) -> String {
     format!("zone-{}", node % 3)
-}
-
-pub(super) fn node_id(node: u64) -> NodeId {
-    NodeId::new(node).expect("ids begin at 1")
 }
 
 impl Cluster for Service {

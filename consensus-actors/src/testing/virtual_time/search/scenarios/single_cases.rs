@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    NodeId, Outcome, WallTime,
+    Outcome, WallTime,
     client::{Attempt, Attempted, Request},
     codec::Encode,
     replica::{Body, Envelope},
@@ -20,7 +20,7 @@ use crate::{
     testing::virtual_time::{
         faults::Cluster,
         name_list::{NameList, command},
-        search::service::Host,
+        search::service::{Host, node_id},
     },
 };
 
@@ -50,7 +50,7 @@ fn fast_clock_of_a_follower_changes_no_timestamp() {
 fn oversized_request_of_a_peer_is_refused() {
     on_three_nodes(async |service, leader, follower| {
         let node = service.running(leader);
-        let from = NodeId::new(follower).expect("ids count from 1");
+        let from = node_id(follower);
         for (name, padding) in [(1, COMMAND_BYTES_MAX + 2_048), (2, 2_048)] {
             let encoded = rmp_serde::to_vec_named(&command(name, padding)).expect("it encodes");
             let key = Bytes::copy_from_slice(&[name as u8]);
