@@ -60,28 +60,43 @@ class Disk(Case):
 
 
 class StalledDisk(Case):
-    def test_sigterm_ends_a_node_that_is_recording_a_new_peer(self):
-        nodes = start(self.cluster(program="counter", shutdown_grace="1s"))
+    def stall_follower(self, **settings):
+        """Starts a cluster, and returns its leader and a follower whose disk has stalled."""
+        nodes = start(self.cluster(program="counter", **settings))
         leader = nodes[nodes[0].status("hits")["leader"] - 1]
         stalled = next(node for node in nodes if node is not leader)
         (stalled.home / "disk-is-stalled").touch()
+        leader.call("add", "hits", by=7)
+        return leader, stalled
+
+    def terminate_and_restart(self, stalled):
+        stalled.process.terminate()
+        stalled.process.communicate(timeout=30)
+        self.assertEqual(stalled.process.returncode, 0)
+        (stalled.home / "disk-is-stalled").unlink()
+        start([stalled])
+        self.assertEqual(stalled.query("get", "hits"), 7)
+
+    def test_sigterm_ends_a_node_that_is_recording_a_new_peer(self):
+        leader, stalled = self.stall_follower(shutdown_grace="1s")
         learner = self.node(4, "counter")
         learner.start(join=leader.peer, listen=learner.peer)
         eventually(lambda: leader.get("/v1/members")["waiting"])
         leader.cli("add", learner.id, learner.peer, "--learner", "--yes", "--wait=40s")
         # The draft is renamed only after its sync.
         eventually((stalled.data / "identity.json.new").exists)
-        leader.call("add", "hits", by=7)
 
-        stalled.process.terminate()
-        self.assertEqual(stalled.process.wait(30), 0)
+        self.terminate_and_restart(stalled)
         self.assertIn("the node ends before its shutdown is complete", stalled.log())
-
-        stalled.process.communicate()
-        (stalled.home / "disk-is-stalled").unlink()
-        start([stalled])
-        self.assertEqual(stalled.query("get", "hits"), 7)
+        self.assertNotIn("a thread of the node hangs", stalled.log())
         eventually(lambda: "n4" in stalled.cli("members"))
+
+    def test_sigterm_ends_a_node_whose_shutdown_hangs(self):
+        # Without a grace period, the node does not notice the stall, and waits for the journal's thread.
+        _, stalled = self.stall_follower(shutdown_grace="0s")
+        eventually(lambda: stalled.request("/readyz")[0] == 503)
+        self.terminate_and_restart(stalled)
+        self.assertIn("a thread of the node hangs", stalled.log())
 
 
 class Memory(Case):

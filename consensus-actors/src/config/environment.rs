@@ -16,10 +16,10 @@ pub(crate) const PREFIX: &str = "CONSENSUS_";
 /// The variable with the path of the configuration file.
 pub(super) const CONFIG: &str = "CONSENSUS_CONFIG";
 
-/// Variables that are not settings: the path of the file, the seed for tests of `#[simulate]`, and
+/// Variables that are not settings: the path of the file, the seeds for tests of `#[simulate]`, and
 /// the key of remote clients.
-pub(crate) const ADDITIONAL: [&str; 3] =
-    [CONFIG, "CONSENSUS_SEED", crate::config::constants::CLIENT_KEY];
+pub(crate) const ADDITIONAL: [&str; 4] =
+    [CONFIG, "CONSENSUS_SEED", "CONSENSUS_SEEDS", crate::config::constants::CLIENT_KEY];
 
 /// Returns a name as it is written in a variable.
 pub(super) fn to_variable_case(name: &str) -> String {

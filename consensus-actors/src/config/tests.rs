@@ -158,6 +158,7 @@ fn values_are_read_by_their_kinds() {
         ("CONSENSUS_PEERS", "1=127.0.0.1:4801,2=127.0.0.1:4802"),
         ("CONSENSUS_CONFIG", "read before"),
         ("CONSENSUS_SEED", "0x1"),
+        ("CONSENSUS_SEEDS", "1000..2000"),
         ("ANOTHERS_HEARTBEAT", "fast"),
     ];
     let of_variables = settings(variable(&variables).layers()).expect("the settings can work");

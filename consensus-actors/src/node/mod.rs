@@ -204,7 +204,8 @@ impl Node {
     }
 
     /// Runs until the process is asked to end (Ctrl-C or SIGTERM), then ends the node gracefully,
-    /// as [`Node::shutdown`] does. A second signal ends the process at once.
+    /// as [`Node::shutdown`] does. A second signal ends the process at once. The process also ends
+    /// if a thread of the node still hangs five seconds after `shutdown_grace`.
     ///
     /// Call it when all groups are hosted. From then on, the HTTP interface reports any other group
     /// as unknown. Before that, it reports that the node has just started.
@@ -237,14 +238,15 @@ impl Node {
         signals.next().await;
         tokio::select! {
             biased;
-            () = self.shutdown() => Ok(()),
+            () = signals::shut_down_or_exit(&self) => Ok(()),
             () = signals.next() => signals::end_at_once(&self),
         }
     }
 
     /// Ends the node gracefully, within the time that the setting `shutdown_grace` allows. The
     /// node refuses new calls over HTTP, hands over the groups that it leads, answers requests in
-    /// flight, and writes what is queued for the disk.
+    /// flight, and writes what is queued for the disk. It then waits for its threads, as
+    /// [`Node::stop`] does, which can take longer on a stalled disk.
     pub async fn shutdown(&self) {
         tracing::info!(node = %self.shared.id, "stopping");
         self.shared.stop_switch.stop_gracefully(&self.shared.settings).await;

@@ -121,7 +121,7 @@ fn end_with_stdin(node: Node) {
     std::thread::spawn(move || {
         let mut rest = Vec::new();
         std::io::stdin().read_to_end(&mut rest).ok();
-        actix_rt::System::new().block_on(node.shutdown());
+        actix_rt::System::new().block_on(signals::shut_down_or_exit(&node));
         std::process::exit(0);
     });
 }

@@ -150,7 +150,7 @@ pub enum Code {
     /// CX408: The node already hosts a group of this name. Choose another name.
     GroupExists,
     /// CX409: A file could not be read or written. Check the disk and the permissions of the data
-    /// directory.
+    /// directory. If the message names an unknown format, start the release that wrote the data.
     Disk,
     /// CX410: Your application's own code returned this error. See its message.
     Application,

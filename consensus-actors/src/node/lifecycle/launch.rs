@@ -276,7 +276,7 @@ struct NodeThreads {
     /// Writes the peer table, and what the node knows of its peers' disks.
     peers: Thread,
     /// Whether writes may still have been waiting for the disk at the node's end.
-    is_disk_stalled: bool,
+    is_shutdown_incomplete: bool,
 }
 
 impl NodeThreads {
@@ -286,7 +286,7 @@ impl NodeThreads {
             journal: platform.start_thread(JOURNAL_THREAD)?,
             archive: platform.start_thread(ARCHIVE_THREAD)?,
             peers: platform.start_thread(PEERS_THREAD)?,
-            is_disk_stalled: false,
+            is_shutdown_incomplete: false,
         })
     }
 }
@@ -298,7 +298,7 @@ impl Drop for NodeThreads {
         for thread in [&self.journal, &self.peers] {
             thread.stop();
             // Waiting for a thread whose disk has stalled could take for ever.
-            if !self.is_disk_stalled {
+            if !self.is_shutdown_incomplete {
                 thread.join();
             }
         }
@@ -415,9 +415,10 @@ impl Running {
         );
         let grace = stopped.await.unwrap_or_default();
         if !grace.is_zero() {
-            threads.is_disk_stalled = !shutdown::prepare(&shared, &shared.records, grace).await;
+            threads.is_shutdown_incomplete =
+                !shutdown::prepare(&shared, &shared.records, grace).await;
         }
-        if threads.is_disk_stalled {
+        if threads.is_shutdown_incomplete {
             shared.identity.peer_table.abandon_disk();
         }
         for (handle, task) in serving {

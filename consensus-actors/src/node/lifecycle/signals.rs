@@ -5,7 +5,9 @@ use std::{
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
+        mpsc::{self, RecvTimeoutError},
     },
+    time::Duration,
 };
 
 use tokio::{
@@ -15,10 +17,13 @@ use tokio::{
 };
 
 use super::parent;
-use crate::{config::table::SHUTDOWN_GRACE, node::Node};
+use crate::{base::duration::bounded, config::table::SHUTDOWN_GRACE, node::Node};
 
 /// The exit code after a second signal. It is the same as for a process that an interrupt ended.
 const INTERRUPTED: i32 = 130;
+
+/// How long the threads of a node may take to end, once `shutdown_grace` is over.
+const OVERTIME: Duration = Duration::from_secs(5);
 
 /// Whether [`watch_from_start`] has taken over SIGTERM. It passes the first one on by `TERMINATED`.
 static IS_WATCHED: AtomicBool = AtomicBool::new(false);
@@ -86,7 +91,7 @@ async fn watch(mut terminate: Signal, node: Arc<OnceLock<Node>>) {
         if !node.shared.catalog.is_complete() {
             // The errors of calls that the shutdown ends are no failure of the program.
             IS_ENDING.store(true, Ordering::Release);
-            node.shutdown().await;
+            shut_down_or_exit(node).await;
             std::process::exit(0);
         }
         std::future::pending().await
@@ -96,6 +101,34 @@ async fn watch(mut terminate: Signal, node: Arc<OnceLock<Node>>) {
         _ = terminate.recv() => end_at_once(node),
         () = end_unless_running => {}
     }
+}
+
+/// Shuts the node down, and ends the process if that hangs, as it can on a stalled disk.
+///
+/// It would not be safe to return instead. The program could then open the data directory again,
+/// while a thread of this node is still in the middle of a write.
+pub(crate) async fn shut_down_or_exit(node: &Node) {
+    let grace = node.shared.settings.current().get(&SHUTDOWN_GRACE);
+    let time_limit = bounded(grace) + OVERTIME;
+    let id = node.shared.id;
+    let (shutting_down, shutdown_ended) = mpsc::channel::<()>();
+    let exit_when_late = move || {
+        if shutdown_ended.recv_timeout(time_limit) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!(
+                node = %id, ?time_limit,
+                "a thread of the node hangs, so the process ends without it; all answered \
+                 commands are durable"
+            );
+            std::process::exit(0);
+        }
+    };
+    // A timer would not do, because the shutdown blocks this thread while it waits for the others.
+    #[expect(clippy::disallowed_types, reason = "signals are not simulated")]
+    let thread = std::thread::Builder::new().name("consensus-exit".to_owned());
+    // Without this thread, the node still ends unless it hangs.
+    thread.spawn(exit_when_late).ok();
+    node.shutdown().await;
+    drop(shutting_down);
 }
 
 pub(in crate::node) fn end_at_once(node: &Node) -> ! {
