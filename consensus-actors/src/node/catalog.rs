@@ -111,10 +111,9 @@ impl Catalog {
     /// Returns the group that has the state with a key. Without a key, returns the group of this
     /// name.
     pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<Group>> {
+        let find = self.begin_search();
         match (self.groups.family_size(name), key) {
-            (Some(groups), Some(key)) => {
-                self.group(&group_name(name, group_of(key, groups), groups))
-            }
+            (Some(groups), Some(key)) => find(&group_name(name, group_of(key, groups), groups)),
             (Some(_), None) => {
                 let message = format!(
                     "{name:?} has a state for each key, and the key is missing; use \
@@ -122,51 +121,57 @@ impl Catalog {
                 );
                 Err(Error::new(Code::InvalidArgument, message))
             }
-            (None, Some(_)) if self.groups.find(name).is_none() => self.group(name),
             (None, Some(_)) => {
-                let message = match self.group(name)?.kind.has_keys {
+                let message = match find(name)?.kind.has_keys {
                     true => format!("{name:?} is one group of a family; name the family"),
                     false => format!("{name:?} has a single state, so leave out the key"),
                 };
                 Err(Error::new(Code::InvalidArgument, message))
             }
-            (None, None) => self.group(name),
+            (None, None) => find(name),
         }
     }
 
     /// Returns a hosted group, or the first group of a family.
     pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<Group>> {
+        let find = self.begin_search();
         match self.groups.family_size(name) {
-            Some(groups) => self.group(&group_name(name, 0, groups)),
-            None => self.group(name),
+            Some(groups) => find(&group_name(name, 0, groups)),
+            None => find(name),
         }
     }
 
     /// Returns a hosted group.
     pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
-        // The start may end just after the search, and the group is not unknown then.
+        self.begin_search()(name)
+    }
+
+    /// Returns a function that finds a group. Call this before any other look at the groups: the
+    /// start may end just after that look, and what was missing then is not unknown.
+    fn begin_search(&self) -> impl Fn(&str) -> Result<Arc<Group>> {
         let was_starting = self.is_starting();
-        self.groups.find(name).ok_or_else(|| {
-            let groups = self.groups.all();
-            let names = groups.iter().map(|(name, group)| {
-                group.family.as_ref().map_or(name, |family| &family.name).as_str()
-            });
-            let names = std::collections::BTreeSet::from_iter(names);
-            let names = names.iter().copied().filter(|hosted| *hosted != name);
-            let known = crate::base::suggest::listed(names.clone());
-            let meant = crate::base::suggest::did_you_mean(name, names);
-            let node = self.id.number();
-            if !was_starting {
-                let message =
-                    format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
-                return Error::new(Code::UnknownGroup, message);
-            }
-            let message = format!(
-                "node {node} has just started and hosts no group {name:?} yet{meant}; it hosts \
-                 {known}; call again"
-            );
-            Error::new(Code::Starting, message)
-        })
+        move |name| self.groups.find(name).ok_or_else(|| self.missing_group(name, was_starting))
+    }
+
+    fn missing_group(&self, name: &str, was_starting: bool) -> Error {
+        let groups = self.groups.all();
+        let names = groups.iter().map(|(name, group)| {
+            group.family.as_ref().map_or(name, |family| &family.name).as_str()
+        });
+        let names = std::collections::BTreeSet::from_iter(names);
+        let names = names.iter().copied().filter(|hosted| *hosted != name);
+        let known = crate::base::suggest::listed(names.clone());
+        let meant = crate::base::suggest::did_you_mean(name, names);
+        let node = self.id.number();
+        if !was_starting {
+            let message = format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
+            return Error::new(Code::UnknownGroup, message);
+        }
+        let message = format!(
+            "node {node} has just started and hosts no group {name:?} yet{meant}; it hosts \
+             {known}; call again"
+        );
+        Error::new(Code::Starting, message)
     }
 
     /// Refuses a workflow whose runs would stand still whenever this node leads.
