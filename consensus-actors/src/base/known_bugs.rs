@@ -253,6 +253,8 @@ pub(crate) enum KnownBug {
     IncarnationNotAwaited,
     /// A greeting waits for a stalled disk even after its caller has given up.
     GreetingOutlastsCaller,
+    /// The release that a peer reports for a group is dropped if the group is not hosted yet.
+    EarlyReleaseDropped,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

@@ -679,8 +679,8 @@ impl ReplicaHost {
                 let is_late = matches!(error.code(), Code::NoLeader | Code::Deadline);
                 match is_late.then(|| self.member_awaited_for_effects()).flatten() {
                     Some(member) => error.with_prefix(&format!(
-                        "commands with effects wait until {member} has started once, or is \
-                         removed, since its release is unknown: "
+                        "commands with effects wait until {member} has started once with this \
+                         group, or is removed, since its release is unknown: "
                     )),
                     None => error,
                 }

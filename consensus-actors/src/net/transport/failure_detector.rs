@@ -91,6 +91,11 @@ impl FailureDetector {
     /// Records that there is a connection to a peer, and which node relays it.
     pub(super) fn record_link(&self, peer: NodeId, relay: Option<NodeId>) {
         self.update(peer, |contact| {
+            // What was under way on a former connection may be lost, such as the reports of releases.
+            // Groups send those again when they are told that the peer is present.
+            if contact.has_link && contact.is_present {
+                self.0.dispatch.set_presence(peer, true);
+            }
             contact.has_link = true;
             contact.relay = relay;
         });
@@ -225,7 +230,10 @@ impl TickReceiver for FailureDetector {
 
 #[cfg(test)]
 mod tests {
+    use consensus_core::{GroupId, codec::DecodeError};
+
     use super::*;
+    use crate::net::transport::Item;
 
     const SILENCE_MAX: Duration = Duration::from_millis(500);
 
@@ -239,6 +247,32 @@ mod tests {
         tokio::time::advance(SILENCE_MAX).await;
         detector.tick();
         detector.is_present(peer)
+    }
+
+    #[derive(Default)]
+    struct Presences(Mutex<Vec<bool>>);
+
+    impl GroupReceiver for Presences {
+        fn deliver(&self, _: NodeId, _: Vec<Item>) -> Result<(), DecodeError> {
+            Ok(())
+        }
+
+        fn set_presence(&self, _: NodeId, present: bool) {
+            lock(&self.0).push(present);
+        }
+    }
+
+    // Goal: groups learn of a new route to a peer, without taking that peer for silent.
+    #[tokio::test(start_paused = true)]
+    async fn new_route_is_announced() {
+        let detector = FailureDetector::new(SILENCE_MAX);
+        let peer = NodeId::new(2).unwrap();
+        detector.record_frame(peer, false);
+        let group = Arc::new(Presences::default());
+        detector.dispatch().add(GroupId(7), group.clone());
+        detector.record_link(peer, None);
+        detector.record_link(peer, NodeId::new(3));
+        assert_eq!(*lock(&group.0), [true, true]);
     }
 
     // Goal: an irregular peer gets more time, but not after its restart (PHI-P06). Any frame

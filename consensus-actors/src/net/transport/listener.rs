@@ -193,6 +193,7 @@ impl Port {
         let replaced = self.latest.replace(peer);
         // The connection may be from a new process of the peer.
         self.identity.failure_detector.record_disconnect(peer);
+        self.dispatch.record_process(peer, accepted.process);
         let distrusted = tls_stream::distrusted(&stream);
         let ended = tokio::select! {
             biased;

@@ -28,6 +28,8 @@ mod detour;
 mod discovery;
 mod disk_check;
 mod disks;
+mod dispatch;
+mod early_releases;
 pub(crate) mod external_client;
 mod failure_detector;
 mod fair_queue;
@@ -51,22 +53,18 @@ mod seed_id;
 pub(crate) mod stream;
 mod tls_stream;
 
-use std::{
-    any::Any,
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::collections::BTreeMap;
 
 pub(crate) use arena::Arena;
 use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId,
     codec::{Decode, DecodeError, Encode, put_bytes, put_u64, take_bytes, take_u8, take_u64},
-    sorted::SortedMap,
 };
 pub(crate) use discovery::{check_previous_address, discover_peers, query_address, query_obstacle};
 pub(crate) use disk_check::DiskCheck;
 pub(crate) use disks::Disks;
+pub(crate) use dispatch::{Dispatch, GroupReceiver};
 pub(crate) use failure_detector::FailureDetector;
 pub(crate) use features::{Feature, Features};
 pub(crate) use handshake::{Identity, NodeInfo, SAME_FOUNDERS};
@@ -84,8 +82,6 @@ pub(crate) use reports::{PeerHealth, Reports};
 pub(crate) use requests::{ReplyTo, Requests};
 pub(crate) use seed_id::{Restore, SeedId, SeedStore};
 pub(crate) use tls_stream::Dialer;
-
-use crate::base::sync::lock;
 
 /// The kind of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,90 +213,5 @@ pub(crate) fn send_all(
     }
     while let Some((peer, items)) = by_peer.pop_first() {
         links.send(peer, items);
-    }
-}
-
-/// Receives the items of a group.
-pub(crate) trait GroupReceiver: Send + Sync {
-    /// Takes the items that a peer sent in one frame, in order.
-    ///
-    /// # Errors
-    /// [`DecodeError`] if an item is not of the kind that it claims.
-    fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError>;
-
-    /// Takes a message of a peer in this process, without its encoding. `message` is an `Option`.
-    /// If it is left there, it is encoded and delivered as an item.
-    fn take_decoded(&self, _from: NodeId, _message: &mut dyn Any) {}
-
-    /// Records whether a peer is present or silent.
-    fn set_presence(&self, peer: NodeId, present: bool);
-}
-
-/// The groups of a node, by their ids in frames.
-#[derive(Clone, Default)]
-pub(crate) struct Dispatch(Arc<Mutex<SortedMap<GroupId, Arc<dyn GroupReceiver>>>>);
-
-impl Dispatch {
-    /// Adds a group, which receives its items from then on.
-    pub(crate) fn add(&self, group: GroupId, receiver: Arc<dyn GroupReceiver>) {
-        lock(&self.0).insert(group, receiver);
-    }
-
-    pub(crate) fn remove(&self, group: GroupId) {
-        lock(&self.0).remove(&group);
-    }
-
-    /// Informs all groups whether a peer is present.
-    fn set_presence(&self, peer: NodeId, present: bool) {
-        for receiver in lock(&self.0).values() {
-            receiver.set_presence(peer, present);
-        }
-    }
-
-    /// Delivers the items of a frame. Items of a group that is not hosted here are dropped, as a
-    /// network may drop them.
-    fn deliver(
-        &self,
-        from: NodeId,
-        mut body: Bytes,
-        reports: &Reports,
-        begun: &fragments::Fragments,
-    ) -> Result<(), DecodeError> {
-        let mut items = Vec::new();
-        while !body.is_empty() {
-            let item = Item::decode(&mut body)?;
-            match item.kind {
-                Kind::Report => reports.record(from, item.bytes)?,
-                Kind::Fragment if item.group == fragments::address() => {
-                    if let Some(mut joined) = begun.join(from, item)? {
-                        items.push(Item::decode(&mut joined.bytes)?);
-                    }
-                }
-                _ => items.push(item),
-            }
-        }
-        self.deliver_items(from, items)
-    }
-
-    fn offer_decoded(&self, from: NodeId, group: GroupId, message: &mut dyn Any) {
-        if let Some(receiver) = lock(&self.0).get(&group) {
-            receiver.take_decoded(from, message);
-        }
-    }
-
-    /// Delivers items to their groups. The items of each group stay in order.
-    fn deliver_items(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let mut by_group: SortedMap<GroupId, Vec<Item>> = SortedMap::new();
-        for item in items {
-            by_group.entry(item.group).or_default().push(item);
-        }
-        for (group, items) in by_group {
-            let receiver = lock(&self.0).get(&group).cloned();
-            match receiver {
-                Some(receiver) => receiver.deliver(from, items)?,
-                None => tracing::debug!(%from, ?group, "a peer sent items of an unhosted group"),
-            }
-        }
-        Ok(())
     }
 }

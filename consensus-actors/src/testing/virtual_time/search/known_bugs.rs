@@ -212,6 +212,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::IncarnationNotAwaited => false,
         // This needs a stall of half an hour, which `link_order.rs` has.
         KnownBug::GreetingOutlastsCaller => false,
+        // The program of the search hosts its groups at once after a restart, unlike a scenario.
+        KnownBug::EarlyReleaseDropped => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.

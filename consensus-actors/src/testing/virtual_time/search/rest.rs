@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use consensus_actors::{eventual::Level, transaction::CommitProtocol};
-use consensus_core::{GroupId, regions::ReplicaId};
+use consensus_core::{GroupId, NodeId, regions::ReplicaId};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -85,8 +85,21 @@ pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
     })
     .await;
     for host in service.hosts() {
+        eventually("the reports of releases", async || check_releases(&host)).await;
         check_disk(service, &host).await;
     }
+}
+
+/// Checks that a node knows the release of each member, without which it cannot switch versions.
+pub(super) fn check_releases(host: &Host) -> Result<(), String> {
+    for (name, group) in host.shared().groups.on_all_nodes() {
+        let releases = group.log.status.release().members;
+        let is_unknown = |member: &NodeId| releases.get(member).is_none_or(Option::is_none);
+        if let Some(member) = group.status().membership.members().find(is_unknown) {
+            return Err(format!("n{} does not know the release of {member} in {name}", host.id));
+        }
+    }
+    Ok(())
 }
 
 /// Waits until each operation has taken effect wholly or not at all, and no key is locked.

@@ -34,7 +34,7 @@ use crate::{
             operator::Operator,
             plan::Plan,
             program::{Ledger, LedgerClient, Page},
-            rest::{eventually, within},
+            rest::{check_releases, eventually, within},
             service::{Service, node_id},
         },
     },
@@ -152,6 +152,34 @@ async fn update_order(service: &Rc<Service>, node: u64) {
 
 async fn call_order(service: &Service, name: &str) {
     send(&service.running(1), ORDER, operation(None, name, &[])).await.expect("the group serves");
+}
+
+// Goal: a node learns the releases of its peers although it hosts a group long after its start.
+// Method: it restarts with the same release, so the peers have no reason to report theirs again.
+#[test]
+fn late_group_knows_the_releases_of_its_peers() {
+    run(Plan::lean(3), async |service, _| {
+        host_old_order(&service).await;
+        update_order(&service, 1).await;
+        sleep(Duration::from_secs(3)).await;
+        service.reconfigure(1, |_| {}).await;
+        sleep(Duration::from_secs(3)).await;
+        let hosted = on_node(&service, 1, async |node| node.host::<Order>(ORDER).await);
+        hosted.await.expect("the release reads the data");
+
+        let host = service.running(1);
+        within(Duration::from_secs(10), "the reports", async || check_releases(&host)).await;
+        let members = groups(&host, ORDER).remove(0).log.status.release().members;
+        let versions = members.values().flatten().map(|versions| versions.program);
+        assert_eq!(Vec::from_iter(versions), [2, 1, 1]);
+    });
+}
+
+#[test]
+#[should_panic(expected = "does not know the release")]
+fn late_group_would_miss_the_releases_of_its_peers() {
+    KnownBug::put_back(Some(KnownBug::EarlyReleaseDropped));
+    late_group_knows_the_releases_of_its_peers();
 }
 
 // Goal: `doctor` names each new field that a command or a transaction has written to in vain.
