@@ -209,8 +209,9 @@ impl Link {
         // A relay has used the address that it knows, so this one may be outdated.
         peer_table.record_connected(self.peer, if relay.is_some() { "" } else { &address });
         self.identity.disk_check.record_answer(self.peer, None, peer_table);
-        self.identity.failure_detector.record_link(self.peer, relay);
+        // The queue opens first: groups on other threads send as soon as they learn of the link.
         self.queue.open(features.has(self.peer, Feature::LongItems) == Some(true));
+        self.identity.failure_detector.record_link(self.peer, relay);
         let distrusted = tls_stream::distrusted(&stream);
         self.connection = Connection::Idle(stream.write, Vec::new());
         self.watch_for_end(stream.read, distrusted, ctx);

@@ -153,6 +153,54 @@ fn link_keeps_the_order() {
     });
 }
 
+/// Sends a number at the moment at which the peer becomes present, as a group on another thread can.
+struct EagerSender(Arc<Queue>);
+
+impl GroupReceiver for EagerSender {
+    fn deliver(&self, _: NodeId, _: Vec<Item>) -> Result<(), DecodeError> {
+        Ok(())
+    }
+
+    fn set_presence(&self, _: NodeId, present: bool) {
+        if present {
+            let bytes = Bytes::copy_from_slice(&7_u64.to_le_bytes());
+            self.0.push(vec![Item { group: GroupId(1), kind: Kind::Release, bytes }]);
+        }
+    }
+}
+
+// Goal: nothing is dropped that a group sends once it is told that a peer is present.
+// Method: the peer connects first, so that this node's own link is what makes it present.
+#[test]
+fn link_takes_items_once_its_peer_is_present() {
+    paused(async {
+        let network = TestNetwork::new(Random::new(1));
+        let dialer = |node| Dialer::new(network.of(NodeRun { node, generation: 1 }), None);
+        let [own, peer] = [identity(1, 2), identity(2, 1)];
+        let [own_queue, peer_queue] = [(); 2].map(|()| Arc::new(Queue::new(&Limits::REAL)));
+        let numbers = Arc::new(ReceivedNumbers::default());
+        let sender = Arc::new(EagerSender(Arc::clone(&own_queue)));
+        own.failure_detector.dispatch().add(GroupId(1), sender);
+        peer.failure_detector.dispatch().add(GroupId(1), Arc::clone(&numbers) as _);
+        for (node, identity) in [(1, &own), (2, &peer)] {
+            spawn_local(listen(
+                Box::new(network.listen(NodeRun { node, generation: 1 })),
+                identity.clone(),
+                dialer(node),
+                identity.failure_detector.dispatch(),
+                Arc::<NoClients>::default(),
+            ));
+        }
+
+        let target = |node| (node_id(node), address(node).to_string());
+        let _link_of_peer = Link::launch(dialer(2), peer, target(1), peer_queue);
+        sleep(Duration::from_secs(1)).await;
+        let _own_link = Link::launch(dialer(1), own, target(2), own_queue);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(*lock(&numbers.0), [7]);
+    });
+}
+
 // Goal: a node whose disk stalls keeps accepting known peers, however long a new one calls in vain.
 #[test]
 fn new_peer_does_not_use_up_the_port_during_a_stall() {
