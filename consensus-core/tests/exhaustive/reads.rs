@@ -1,7 +1,8 @@
 //! Explores a follower's read during a change of members and an election.
 //!
 //! The search begins with a leader that all nodes follow, and is separate from the main one, whose
-//! reductions assume fixed members. Disks write at once. Messages are lost and reordered.
+//! reductions assume fixed members. Disks write at once. Messages are lost and reordered. Those that
+//! can no longer have any effect are removed, so that states which differ only in them are equal.
 
 use std::{
     collections::BTreeMap,
@@ -12,9 +13,9 @@ use std::{
 use consensus_core::{
     Change, Index, Members, Membership, Read, ReadLevel, Ticket,
     codec::Encode,
-    raft::{Builder, Control, Message},
+    raft::{Builder, Control, Message, Role, Term},
 };
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model, Property};
 
 use crate::{
     TERMS_MAX, THREADS,
@@ -24,6 +25,8 @@ use crate::{
 const LEADER: usize = 0;
 const READER: usize = 1;
 const RIVAL: usize = 2;
+
+const LAST_TERM: Term = Term(TERMS_MAX as u64);
 
 /// The members at the start, and the change that the leader may begin.
 struct Search {
@@ -81,9 +84,40 @@ impl State {
         }
     }
 
-    fn is_in_last_term(&self, position: usize) -> bool {
+    fn term(&self, position: usize) -> Term {
         let (host, _) = &self.hosts[position];
-        host.raft.state().term().0 == TERMS_MAX as u64
+        host.raft.state().term()
+    }
+
+    fn is_in_last_term(&self, position: usize) -> bool {
+        self.term(position) == LAST_TERM
+    }
+
+    /// Returns whether a node will never again be a candidate or the leader in a term.
+    fn is_out_of_office(&self, position: usize, term: Term) -> bool {
+        let (host, _) = &self.hosts[position];
+        let is_follower = matches!(host.raft.role(), Role::Follower(_));
+        self.term(position) > term || self.term(position) == term && is_follower
+    }
+
+    /// Returns whether a message can no longer have any effect.
+    fn is_dead(&self, from: usize, to: usize, message: &Message) -> bool {
+        match message {
+            Message::VoteReply { .. }
+            | Message::AppendReply { .. }
+            | Message::HeartbeatReply { .. } => self.is_out_of_office(to, message.term()),
+            // A request of an earlier term is only refused, and that answer would be dead.
+            Message::Vote { .. } | Message::Append { .. } | Message::Heartbeat { .. } => {
+                message.term() < self.term(to) && self.is_out_of_office(from, LAST_TERM)
+            }
+            _ => false,
+        }
+    }
+
+    fn remove_dead_messages(&mut self) {
+        let mut network = std::mem::take(&mut self.network);
+        network.retain(|(from, to, _), message| !self.is_dead(*from, *to, message));
+        self.network = network;
     }
 
     fn committed(&self) -> Index {
@@ -167,6 +201,7 @@ impl Model for Search {
                 next.act(to, Event::Receive { from, message });
             }
         }
+        next.remove_dead_messages();
         Some(next)
     }
 
@@ -183,9 +218,17 @@ impl Model for Search {
     }
 }
 
+fn prepare(search: Search) -> CheckerBuilder<Search> {
+    search.checker().threads(THREADS).finish_when(HasDiscoveries::AnyFailures)
+}
+
+/// Explores breadth first, so that a violation is reported with few steps.
 fn explore(search: Search) {
-    let builder = search.checker().threads(THREADS).finish_when(HasDiscoveries::AnyFailures);
-    let checker = builder.spawn_bfs().join();
+    check_result(prepare(search).spawn_bfs());
+}
+
+fn check_result(checker: impl Checker<Search>) {
+    let checker = checker.join();
     eprintln!("{:?}: {} states", checker.model().change, checker.unique_state_count());
     checker.assert_properties();
 }
@@ -207,7 +250,8 @@ fn reads_are_linearizable_while_members_change() {
     let change = Change::Promote { node: id(READER) };
     explore(Search { voters: &[LEADER, RIVAL], learners: &[READER], change, configure });
     if option_env!("LONG_SEARCHES").is_some() {
-        explore(reader_replaces_a_voter(configure));
+        // With four nodes, the states of one depth do not fit into memory together.
+        check_result(prepare(reader_replaces_a_voter(configure)).spawn_dfs());
     }
 }
 
