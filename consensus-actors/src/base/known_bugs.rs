@@ -255,6 +255,8 @@ pub(crate) enum KnownBug {
     GreetingOutlastsCaller,
     /// The release that a peer reports for a group is dropped if the group is not hosted yet.
     EarlyReleaseDropped,
+    /// A group does not repeat the report of its release while the connection to a peer stays.
+    ReleaseNotRepeated,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

@@ -4,12 +4,13 @@
 use std::{
     any::Any,
     sync::{Arc, Mutex},
+    time::Duration,
     vec::Drain,
 };
 
 use actix::Addr;
 use consensus_core::{
-    Address, GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Token,
+    Address, GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Time, Token,
     WallTime,
     client::{Attempted, Response},
     codec::{Decode, DecodeError, Encode, take_u64},
@@ -27,6 +28,7 @@ use super::region::{RegionReplica, name_nodes};
 use crate::{
     base::{
         clock::{NodeClock, TickReceiver},
+        known_bugs::KnownBug,
         sync::lock,
     },
     group::{
@@ -235,6 +237,9 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
     }
 }
 
+/// How often a group repeats the report of its release.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Delivers messages from peers and ticks to a group.
 pub(crate) struct GroupInput<C> {
     pub(crate) slot: Arc<C>,
@@ -244,6 +249,8 @@ pub(crate) struct GroupInput<C> {
     pub(crate) group_status: Arc<GroupStatus>,
     /// How many messages each peer has sent that this group's protocol cannot read.
     pub(crate) unreadable_peers: Mutex<SortedMap<NodeId, u32>>,
+    /// When the group began, or last repeated the report of its release.
+    pub(crate) release_sent_at: Mutex<Time>,
 }
 
 impl<C> GroupInput<C> {
@@ -263,6 +270,21 @@ impl<C> GroupInput<C> {
             tracing::warn!(%peer, count, "unreadable messages of a group are dropped; run `doctor`");
         }
         Ok(())
+    }
+
+    /// Reports the release again if that is due. A link with a full queue drops a report although
+    /// its connection stays, and a leader that lacks one never switches the group to a new version.
+    fn repeat_release(&self) {
+        // A node repeats the release of a sharded family in its report on all regions.
+        if self.group_status.is_region || KnownBug::ReleaseNotRepeated.is_back() {
+            return;
+        }
+        let now = self.clock.now();
+        let mut sent_at = lock(&self.release_sent_at);
+        if now.since(*sent_at) >= RELEASE_INTERVAL {
+            *sent_at = now;
+            self.replica.run(|host| host.send_release(None));
+        }
     }
 }
 
@@ -353,6 +375,7 @@ impl<C: InputSink<Process: HostedLog>> TickReceiver for GroupInput<C> {
             self.slot.send([C::Process::tick(|| self.clock.wall())]);
         }
         self.group_status.feed.tick(&self.clock);
+        self.repeat_release();
         if self.group_status.needs_tick() {
             self.replica.post(Mail::Tick);
         }

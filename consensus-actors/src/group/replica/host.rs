@@ -758,7 +758,8 @@ impl ReplicaHost {
         }
     }
 
-    fn send_release(&mut self, to: Option<NodeId>) {
+    /// Reports this replica's release to one peer, or to all.
+    pub(crate) fn send_release(&mut self, to: Option<NodeId>) {
         // Reports carry the release of a sharded family. Only members must learn that a replica stops.
         let is_placed = self.context.family.as_ref().is_some_and(|family| family.is_placed());
         if is_placed && !self.server.has_replica() {

@@ -573,6 +573,7 @@ impl NodeActor {
             replica: log.replica().clone(),
             group_status: Arc::clone(&log.status),
             unreadable_peers: Default::default(),
+            release_sent_at: self.time.now().into(),
         });
         let running = Running {
             name: name.into(),

@@ -214,6 +214,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::GreetingOutlastsCaller => false,
         // The program of the search hosts its groups at once after a restart, unlike a scenario.
         KnownBug::EarlyReleaseDropped => false,
+        // Few runs lose just the last report of a release, so a scenario does.
+        KnownBug::ReleaseNotRepeated => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.

@@ -26,6 +26,7 @@ use crate::{
     testing::virtual_time::{
         faults::Cluster,
         name_list::command,
+        network::Odds,
         platform::spawn,
         search::{
             aftermath::{JOURNAL_FILES_MAX, journal_files, parked_files},
@@ -180,6 +181,33 @@ fn late_group_knows_the_releases_of_its_peers() {
 fn late_group_would_miss_the_releases_of_its_peers() {
     KnownBug::put_back(Some(KnownBug::EarlyReleaseDropped));
     late_group_knows_the_releases_of_its_peers();
+}
+
+// Goal: nodes learn each other's releases although the reports are lost and no connection ends.
+// Method: all frames are lost while the nodes host a group, for too short a time to be noticed.
+#[test]
+fn lost_reports_of_releases_are_repeated() {
+    run(Plan::lean(3), async |service, _| {
+        service.machines.network.set_odds(Odds { loss: 1_000, ..Odds::default() });
+        for node in service.nodes() {
+            let hosted = on_node(&service, node, async |node| node.host::<OldOrder>(ORDER).await);
+            hosted.await.expect("the group is new");
+        }
+        sleep(Duration::from_millis(20)).await;
+        service.machines.network.set_odds(Odds::default());
+        call_order(&service, "pack").await;
+
+        for host in service.hosts() {
+            eventually("the reports", async || check_releases(&host)).await;
+        }
+    });
+}
+
+#[test]
+#[should_panic(expected = "does not know the release")]
+fn lost_reports_of_releases_would_stay_unknown() {
+    KnownBug::put_back(Some(KnownBug::ReleaseNotRepeated));
+    lost_reports_of_releases_are_repeated();
 }
 
 // Goal: `doctor` names each new field that a command or a transaction has written to in vain.
