@@ -257,6 +257,8 @@ pub(crate) enum KnownBug {
     EarlyReleaseDropped,
     /// A group does not repeat the report of its release while the connection to a peer stays.
     ReleaseNotRepeated,
+    /// A node takes its copy of the directory for current once any node has answered a read.
+    OldDirectoryIsCurrent,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

@@ -132,11 +132,14 @@ impl ReplicaHandle {
         Box::new(move |restored| self.run(|host| host.on_restored(restored)))
     }
 
-    /// Returns a copy of the user's state.
-    pub(crate) fn copy_state<S: StateMachine>(&self) -> oneshot::Receiver<S> {
+    /// Returns the applied index, and a copy of the user's state at that index.
+    pub(crate) fn copy_state<S: StateMachine>(&self) -> oneshot::Receiver<(Index, S)> {
         let (answer, copy) = oneshot::channel();
-        let job: Job =
-            Box::new(|host| drop(answer.send(host.replica().machine().typed::<S>().clone())));
+        let job: Job = Box::new(|host| {
+            let replica = host.replica();
+            let state = replica.machine().typed::<S>().clone();
+            answer.send((replica.applied(), state)).ok();
+        });
         self.run(|host| host.with_state(job));
         copy
     }

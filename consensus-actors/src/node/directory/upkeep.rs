@@ -48,6 +48,9 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// How long the directory may take to answer, before the request is made anew.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a read of the directory waits for this node to have what the answering node had.
+const CATCH_UP_TIME_LIMIT: Duration = Duration::from_secs(5);
+
 /// A node's answer to the question for origins.
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::node) struct Origins {
@@ -264,9 +267,7 @@ async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
         sleep(BUSY_PAUSE).await;
     }
     loop {
-        // The copy has at least this index. If it has more, another round follows.
-        let (_, index) = status.read();
-        let Ok(state) = log.replica().copy_state().await else { return };
+        let Ok((index, state)) = log.replica().copy_state().await else { return };
         let state = Arc::new(state);
         *lock(&directory.state) = Some(Arc::clone(&state));
         // The regions follow the newest state, which may also be a peer's. The index tells which.
@@ -322,11 +323,31 @@ impl LocalDirectory {
     }
 
     /// Returns a state with all that was committed before the call.
-    pub(in crate::node) async fn current_state(&self) -> Result<Directory> {
+    pub(crate) async fn current_state(&self) -> Result<Directory> {
         let message = "the cluster has no directory group yet; start all nodes with this release";
         let log = self.log.get().ok_or_else(|| Error::new(Code::Starting, message))?;
-        Client::<Directory>::of_inbox(Arc::clone(&log.inbox)).answer(&()).await?;
-        log.replica().copy_state().await.map_err(|_| Error::stopping(Outcome::NotApplied))
+        let client = Client::<Directory>::of_inbox(Arc::clone(&log.inbox));
+        let (_, token) = client.answer(&()).token().await?;
+
+        // Another node may have answered, for example because this one has just joined.
+        let began = Instant::now();
+        while began.elapsed() < CATCH_UP_TIME_LIMIT {
+            let copy = log.replica().copy_state::<Directory>().await;
+            let (applied, state) = copy.map_err(|_| Error::stopping(Outcome::NotApplied))?;
+            if applied >= token.index() || KnownBug::OldDirectoryIsCurrent.is_back() {
+                return Ok(state);
+            }
+            // A replica with a full disk does not catch up, but its node gets a copy from a peer.
+            if let Some((index, state)) = self.newest()
+                && index >= token.index().0
+            {
+                return Ok(Directory::clone(&state));
+            }
+            sleep(BUSY_PAUSE).await;
+        }
+        let message =
+            "this node has not caught up with the directory; try again, or call another node";
+        Err(Error::new(Code::Starting, message))
     }
 
     /// Returns the status of this node's replica, if it has one.

@@ -237,7 +237,7 @@ async fn follow_log(log: Log, inbox: Arc<Inbox>, seed_index: Index, has_seed: on
     let mut has_seed = Some(has_seed);
     loop {
         let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();
-        let Ok(metadata) = log.replica().copy_state::<Metadata>().await else { return };
+        let Ok((_, metadata)) = log.replica().copy_state::<Metadata>().await else { return };
         let first = status.first_members().map(Members::from).unwrap_or_default();
         let metadata = metadata.with_first_voters(&first.voters);
         inbox.actor.do_send(Raise(status.versions().framework));

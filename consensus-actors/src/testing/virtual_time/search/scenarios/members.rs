@@ -32,7 +32,7 @@ use crate::{
             divergence::update,
             operator::{Action, Operator},
             plan::Plan,
-            program::{NAMES, PageClient},
+            program::{FAMILIES, NAMES, PageClient},
             rest::{await_service, eventually},
             service::{SMALL_CAPACITY, Service, node_id},
         },
@@ -666,4 +666,43 @@ fn stall_of_an_idle_disk_is_found() {
 fn stall_of_an_idle_disk_would_be_missed() {
     KnownBug::put_back(Some(KnownBug::IdleDiskUnprobed));
     stall_of_an_idle_disk_is_found();
+}
+
+// Goal: a node that joins does not take an early state of the directory for the current one. Its
+// first backup would then leave out each sharded family, as if that had no data yet.
+// Method: it reads from its start on, so that another node answers before it has applied the log.
+#[test]
+fn joining_node_reads_the_current_directory() {
+    for sync_millis in [0, 20, 100] {
+        read_directory_during_join(Duration::from_millis(sync_millis));
+    }
+}
+
+fn read_directory_during_join(sync_delay: Duration) {
+    run(Plan { sharding: Sharding::Range, ..Plan::calm(3) }, async move |service, random| {
+        let mut operator = Operator::new(&service, random);
+        let addition = operator.start_joining(service.setup(1), MemberRole::Learner);
+        let joiner = service.await_host(4).await;
+        service.machines.disk(joiner.id).set_sync_delay(sync_delay);
+
+        let directory = joiner.shared().directory.clone().expect("the node has a disk");
+        let first_read = joiner.process.run(async move {
+            loop {
+                if let Ok(state) = directory.current_state().await {
+                    return state;
+                }
+                sleep(Duration::from_millis(1)).await;
+            }
+        });
+        let (state, ()) = tokio::join!(first_read, operator.change_members(addition));
+        let state = state.expect("the node runs");
+        assert!(state.regions().has_family(FAMILIES[0]), "the directory lacks a family");
+    });
+}
+
+#[test]
+#[should_panic(expected = "the directory lacks a family")]
+fn joining_node_would_read_an_old_directory() {
+    KnownBug::put_back(Some(KnownBug::OldDirectoryIsCurrent));
+    joining_node_reads_the_current_directory();
 }
