@@ -259,6 +259,8 @@ pub(crate) enum KnownBug {
     ReleaseNotRepeated,
     /// A node takes its copy of the directory for current once any node has answered a read.
     OldDirectoryIsCurrent,
+    /// After a restart, a replica of Multi-Paxos shows its first members until the clock ticks.
+    MembersKnownLate,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

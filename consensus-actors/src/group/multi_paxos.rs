@@ -10,6 +10,10 @@ pub(crate) type Roles = RoleActor<MultiPaxos, Colocated>;
 impl Hosted for MultiPaxos {
     const COLLECTS_ENTRIES: bool = true;
 
+    // After a restart, the proposer has the group's first members until the learner's first tick.
+    // The replica would otherwise count as caught up while its status still shows those.
+    const TICKS_AT_START: bool = true;
+
     fn start(role: Colocated, context: Box<RoleContext<Self>>, first: bool) {
         Roles::launch(role, context, first)
     }

@@ -133,6 +133,10 @@ where
             numbering: Mutex::new(recovered.numbering),
         });
         records.register(channels.storage, Arc::clone(&part_records) as _);
+        // A part writes to the others at its first tick, and their threads may start later.
+        for slot in &self.slots {
+            slot.open();
+        }
         let statuses = vec![Status::default(); recovered.parts.len()];
         let publisher = Arc::new(Mutex::new((statuses, publisher)));
         for (part, RecoveredPart { process, durable }) in recovered.data.into_iter().enumerate() {

@@ -29,9 +29,9 @@ use tracing::Span;
 
 use super::output_queue::OutputQueue;
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock, runtime},
+    base::{abort::AbortOnPanic, clock::NodeClock, known_bugs::KnownBug, runtime},
     group::{
-        role_slot::{RoleSlot, SlotRequest},
+        role_slot::{InputSink, RoleSlot, SlotRequest},
         status::{EpochKeys, PbftLog},
     },
 };
@@ -40,6 +40,9 @@ use crate::{
 pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decode> {
     /// Whether entries without a ticket may wait in the [`OutputQueue`].
     const COLLECTS_ENTRIES: bool = false;
+
+    /// Whether the roles get a tick as soon as they start, before any message of a peer.
+    const TICKS_AT_START: bool = false;
 
     /// Starts the actor of `role`, which takes over `context`.
     fn start(role: Self::Role, context: Box<RoleContext<Self>>, first: bool);
@@ -172,6 +175,9 @@ impl<P: Hosted> RoleContext<P> {
             messages: Vec::new(),
         });
         context.slot.open();
+        if P::TICKS_AT_START && !KnownBug::MembersKnownLate.is_back() {
+            context.slot.send([Input::Tick]);
+        }
         P::start(role, context, true);
     }
 

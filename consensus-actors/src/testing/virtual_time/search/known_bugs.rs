@@ -218,6 +218,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::ReleaseNotRepeated => false,
         // One run in a thousand takes a backup at the right moment of a join, so a scenario shows it.
         KnownBug::OldDirectoryIsCurrent => false,
+        // This lasts for less than a tick, so a scenario looks more often than the search.
+        KnownBug::MembersKnownLate => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.

@@ -706,3 +706,34 @@ fn joining_node_would_read_an_old_directory() {
     KnownBug::put_back(Some(KnownBug::OldDirectoryIsCurrent));
     joining_node_reads_the_current_directory();
 }
+
+// Goal: a node that has joined under Multi-Paxos knows the members as soon as it has caught up after
+// a restart. A change that is asked of it would otherwise be checked against the first members.
+#[test]
+fn restarted_node_knows_the_members_once_it_has_caught_up() {
+    operate(Plan { protocol: Protocol::MultiPaxos, ..Plan::calm(3) }, async |stage| {
+        stage.add_voter().await;
+        let service = &stage.service;
+        // Each restart has another distance to the first tick.
+        for _ in 0..10 {
+            sleep(Duration::from_millis(1_013)).await;
+            service.reconfigure(4, |_| {}).await;
+            let process = service.machines.process(4).expect("the node runs");
+            for _ in 0..1_000 {
+                for (name, group) in process.node.shared.groups.on_all_nodes() {
+                    let is_member = group.status().membership.is_member(node_id(4));
+                    let has_caught_up = group.log.status.has_caught_up();
+                    assert!(is_member || !has_caught_up, "{name} shows its first members");
+                }
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+    });
+}
+
+#[test]
+#[should_panic(expected = "shows its first members")]
+fn restarted_node_would_show_its_first_members() {
+    KnownBug::put_back(Some(KnownBug::MembersKnownLate));
+    restarted_node_knows_the_members_once_it_has_caught_up();
+}
