@@ -261,6 +261,8 @@ pub(crate) enum KnownBug {
     OldDirectoryIsCurrent,
     /// After a restart, a replica of Multi-Paxos shows its first members until the clock ticks.
     MembersKnownLate,
+    /// A change of members is done although it has missed a group that started late on the node.
+    ChangeMissesLateGroup,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

@@ -16,7 +16,7 @@ use super::{
     margin::{Effect, can_write},
     new_node::{START_TIMEOUT, check_new_node},
     request::{MemberRole, MembershipRequest},
-    survey::{ForeignGroup, Survey, probe_disks},
+    survey::{LackingGroup, Survey, probe_disks},
     turns::Turn,
 };
 use crate::{
@@ -497,7 +497,7 @@ fn refusal_of(change_request: &MembershipRequest, group: &str, error: &ChangeErr
 
 /// Refuses a change that would miss a group here, if another node can make all of it.
 fn check_hosts_all(node: &Shared, change_request: &MembershipRequest, survey: &Survey) -> Result {
-    if let Some(ForeignGroup { name, host }) = survey.foreign_group(node, change_request)
+    if let Some(LackingGroup { name, host }) = survey.foreign_group(node, change_request)
         && node.groups.on_all_nodes().keys().all(|own| survey.hosts(host, own))
     {
         let message = format!(

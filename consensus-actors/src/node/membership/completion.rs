@@ -8,7 +8,7 @@ use consensus_core::NodeId;
 use super::{
     eventual,
     request::MembershipRequest,
-    survey::{ForeignGroup, Survey},
+    survey::{LackingGroup, Survey},
 };
 use crate::{
     base::known_bugs::KnownBug,
@@ -47,9 +47,16 @@ async fn why_groups_lag(
 ) -> Option<String> {
     let survey = Survey::take(node, None).await;
     if only.is_none()
-        && let Some(ForeignGroup { name, host }) = survey.foreign_group(node, request)
+        && let Some(LackingGroup { name, host }) = survey.foreign_group(node, request)
     {
         return Some(format!("this node does not host {name:?}; repeat the request at {host}"));
+    }
+    // With keys, the reports of other nodes are not trusted.
+    if only.is_none()
+        && node.identity.auth.is_none()
+        && let Some(name) = survey.missed_group(node.id, request)
+    {
+        return Some(format!("{name:?} has not made the change yet; repeat the request"));
     }
     for (name, group) in node.groups.on_all_nodes() {
         if let Some(reason) = why_members_are_assumed(request, &group, &survey) {

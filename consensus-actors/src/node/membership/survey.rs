@@ -47,8 +47,8 @@ pub(super) struct Survey {
     pub(super) duration: Duration,
 }
 
-/// A group that needs a change, but that this node does not host.
-pub(super) struct ForeignGroup<'a> {
+/// A group that lacks a change, and a node that hosts it.
+pub(super) struct LackingGroup<'a> {
     pub(super) name: &'a str,
     pub(super) host: NodeId,
 }
@@ -92,22 +92,51 @@ impl Survey {
         &self,
         node: &Shared,
         request: &MembershipRequest,
-    ) -> Option<ForeignGroup<'_>> {
+    ) -> Option<LackingGroup<'_>> {
         // With keys, a faulty node could invent a group to prevent its removal.
         if node.identity.auth.is_some() || KnownBug::ChangeMissesGroup.is_back() {
             return None;
         }
+        // Without a leader, a group that only a few nodes still host could never make the change.
+        let lacking = self.groups_lacking(request, |report| report.has_leader);
+        lacking.into_iter().find(|group| node.groups.find(group.name).is_none())
+    }
+
+    /// Returns a group of the node `here` in which no replica has made a change. A request misses a
+    /// group that has not started on its node yet, unless the directory shows that it runs elsewhere.
+    pub(super) fn missed_group(&self, here: NodeId, request: &MembershipRequest) -> Option<&str> {
+        if KnownBug::ChangeMissesLateGroup.is_back() {
+            return None;
+        }
         let change = request.change();
+        let is_changed_anywhere = |name: &str| {
+            let mut reports = self.answers.values().filter_map(|answer| answer.get(name));
+            reports.any(|report| change.is_done(&report.members))
+        };
+        let lacking = self.groups_lacking(request, |report| report.has_begun);
+        let mut names = lacking.into_iter().map(|group| group.name);
+        names.find(|name| self.hosts(here, name) && !is_changed_anywhere(name))
+    }
+
+    /// Returns the groups that lack a change, once for each report that says so and that `counts`.
+    fn groups_lacking(
+        &self,
+        request: &MembershipRequest,
+        counts: impl Fn(&GroupReport) -> bool,
+    ) -> Vec<LackingGroup<'_>> {
+        let change = request.change();
+        let mut lacking = Vec::new();
         for (host, answer) in &self.answers {
-            for (name, GroupReport { members, has_leader, .. }) in answer {
+            for (name, report) in answer {
+                let members = &report.members;
                 let lacks_change = !change.is_done(members) && change.apply(members).is_ok();
                 let can_join = request.new_node().is_none_or(|(new, _)| self.hosts(new, name));
-                if *has_leader && lacks_change && can_join && node.groups.find(name).is_none() {
-                    return Some(ForeignGroup { name, host: *host });
+                if counts(report) && lacks_change && can_join {
+                    lacking.push(LackingGroup { name, host: *host });
                 }
             }
         }
-        None
+        lacking
     }
 
     pub(super) fn hosts(&self, member: NodeId, group: &str) -> bool {
@@ -166,4 +195,65 @@ pub(in crate::node) async fn own_answer(node: &Shared, leaving: Option<NodeId>) 
         answer.insert(name, GroupReport { members, has_leader, has_begun, is_stopped, data });
     }
     answer
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::Members;
+
+    use super::*;
+    use crate::node::membership::request::MemberRole;
+
+    fn node(number: u64) -> NodeId {
+        NodeId::new(number).unwrap()
+    }
+
+    /// Creates a survey in which the nodes 1, 2 and 3 report these voters for the group `pages`.
+    /// It has no leader, as just after a restart.
+    fn survey(voters_by_node: [&[u64]; 3]) -> Survey {
+        let answer = |voters: &[u64]| {
+            let has_begun = !voters.is_empty();
+            let members = Members::new(voters.iter().copied().map(node));
+            let members = members.map(Membership::from).unwrap_or_default();
+            let report = GroupReport {
+                members,
+                has_leader: false,
+                has_begun,
+                is_stopped: false,
+                data: None,
+            };
+            Answer::from_iter([("pages".to_owned(), report)])
+        };
+        let answers = (1..).map(node).zip(voters_by_node.map(answer)).collect();
+        Survey { answers, duration: Duration::ZERO }
+    }
+
+    // Goal: the addition of node 3 is not done while a group lacks it, whether or not that group has
+    // started on node 3. A replica that only lags holds nothing up.
+    #[test]
+    fn group_without_the_change_is_found() {
+        let addition = MembershipRequest::Add {
+            node: node(3),
+            address: String::new(),
+            role: MemberRole::Voter,
+        };
+        let before: &[u64] = &[1, 2];
+        for on_new_node in [&[], before] {
+            let unchanged = survey([before, before, on_new_node]);
+            assert_eq!(
+                unchanged.missed_group(node(3), &addition),
+                Some("pages"),
+                "the group is not found"
+            );
+        }
+        let changed = survey([&[1, 2, 3], before, before]);
+        assert_eq!(changed.missed_group(node(3), &addition), None);
+    }
+
+    #[test]
+    #[should_panic(expected = "the group is not found")]
+    fn group_without_the_change_would_be_missed() {
+        KnownBug::put_back(Some(KnownBug::ChangeMissesLateGroup));
+        group_without_the_change_is_found();
+    }
 }
