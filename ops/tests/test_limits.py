@@ -83,8 +83,8 @@ class StalledDisk(Case):
         learner.start(join=leader.peer, listen=learner.peer)
         eventually(lambda: leader.get("/v1/members")["waiting"])
         leader.cli("add", learner.id, learner.peer, "--learner", "--yes", "--wait=40s")
-        # The draft is renamed only after its sync.
-        eventually((stalled.data / "identity.json.new").exists)
+        # The files do not show this, because the write may be queued behind another one that has stalled.
+        eventually(lambda: "the disk is too slow to record n4" in stalled.log())
 
         self.terminate_and_restart(stalled)
         self.assertIn("the node ends before its shutdown is complete", stalled.log())
