@@ -332,9 +332,10 @@ impl LocalDirectory {
         // Another node may have answered, for example because this one has just joined.
         let began = Instant::now();
         while began.elapsed() < CATCH_UP_TIME_LIMIT {
-            let copy = log.replica().copy_state::<Directory>().await;
-            let (applied, state) = copy.map_err(|_| Error::stopping(Outcome::NotApplied))?;
+            let (_, applied) = log.status.read();
             if applied >= token.index() || KnownBug::OldDirectoryIsCurrent.is_back() {
+                let copy = log.replica().copy_state::<Directory>().await;
+                let (_, state) = copy.map_err(|_| Error::stopping(Outcome::NotApplied))?;
                 return Ok(state);
             }
             // A replica with a full disk does not catch up, but its node gets a copy from a peer.

@@ -51,9 +51,7 @@ async fn why_groups_lag(
     {
         return Some(format!("this node does not host {name:?}; repeat the request at {host}"));
     }
-    // With keys, the reports of other nodes are not trusted.
     if only.is_none()
-        && node.identity.auth.is_none()
         && let Some(name) = survey.missed_group(node.id, request)
     {
         return Some(format!("{name:?} has not made the change yet; repeat the request"));

@@ -43,6 +43,8 @@ type Answer = SortedMap<String, GroupReport>;
 /// The answers of this node, and of the peers that are up and know the question.
 pub(super) struct Survey {
     answers: SortedMap<NodeId, Answer>,
+    /// Whether the cluster has keys, so that a node may lie.
+    has_keys: bool,
     /// No two answers were given further apart than this.
     pub(super) duration: Duration,
 }
@@ -62,7 +64,7 @@ impl Survey {
         let answered = ask_each::<Answer>(node, surveyed_peers(node), &question, limit).await;
         let mut answers = SortedMap::from_iter(answered);
         answers.insert(node.id, own_answer(node, leaving).await);
-        Self { answers, duration: began.elapsed() }
+        Self { answers, has_keys: node.identity.auth.is_some(), duration: began.elapsed() }
     }
 
     pub(super) fn data_of(&self, member: NodeId, group: &Group) -> Option<&DataReport> {
@@ -93,8 +95,7 @@ impl Survey {
         node: &Shared,
         request: &MembershipRequest,
     ) -> Option<LackingGroup<'_>> {
-        // With keys, a faulty node could invent a group to prevent its removal.
-        if node.identity.auth.is_some() || KnownBug::ChangeMissesGroup.is_back() {
+        if KnownBug::ChangeMissesGroup.is_back() {
             return None;
         }
         // Without a leader, a group that only a few nodes still host could never make the change.
@@ -124,6 +125,10 @@ impl Survey {
         request: &MembershipRequest,
         counts: impl Fn(&GroupReport) -> bool,
     ) -> Vec<LackingGroup<'_>> {
+        // A faulty node could invent a group to prevent its removal.
+        if self.has_keys {
+            return Vec::new();
+        }
         let change = request.change();
         let mut lacking = Vec::new();
         for (host, answer) in &self.answers {
@@ -225,7 +230,7 @@ mod tests {
             Answer::from_iter([("pages".to_owned(), report)])
         };
         let answers = (1..).map(node).zip(voters_by_node.map(answer)).collect();
-        Survey { answers, duration: Duration::ZERO }
+        Survey { answers, has_keys: false, duration: Duration::ZERO }
     }
 
     // Goal: the addition of node 3 is not done while a group lacks it, whether or not that group has
