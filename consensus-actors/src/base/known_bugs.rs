@@ -263,6 +263,8 @@ pub(crate) enum KnownBug {
     MembersKnownLate,
     /// A change of members is done although it has missed a group that started late on the node.
     ChangeMissesLateGroup,
+    /// A client repeats its requests while their answers wait on a busy link.
+    SilentNodeGetsRepeats,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
     /// The journal keeps its files for a group that the node does not host.

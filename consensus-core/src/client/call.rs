@@ -232,6 +232,11 @@ impl<W> Call<W> {
         }
     }
 
+    /// Returns whether the deadline has passed.
+    pub(super) fn is_over(&self, now: Time) -> bool {
+        self.deadline.is_some_and(|deadline| now >= deadline)
+    }
+
     pub(super) fn is_query(&self) -> bool {
         matches!(self.ask, Some(Ask::Query { .. }))
     }

@@ -511,10 +511,19 @@ impl<W> Client<W> {
         }
     }
 
+    /// Finishes calls whose deadline has passed. A host calls this instead of [`Self::tick`] while
+    /// it knows that sending a call again cannot help.
+    pub fn expire_calls(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
+        self.close_batch();
+        for id in self.calls.keys_where(|call| call.is_over(now)) {
+            self.expire(now, id, out);
+        }
+    }
+
     /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
     pub fn tick(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
         self.close_batch();
-        let is_over = |call: &Call<W>| call.deadline.is_some_and(|deadline| now >= deadline);
+        let is_over = |call: &Call<W>| call.is_over(now);
         let is_due = |call: &Call<W>| call.due.is_some_and(|due| now >= due);
         for id in self.calls.keys_where(|call| is_over(call) || is_due(call)) {
             match self.calls.get(id).is_some_and(is_over) {

@@ -156,6 +156,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Returns whether the node has been silent for so long that it was probed, and still is.
+    pub(super) fn is_silent(&self) -> bool {
+        matches!(self.state, State::Up(..)) && self.suspected_at.is_some()
+    }
+
     pub(super) fn request_probe(&mut self) {
         self.is_probe_due = true;
     }

@@ -24,7 +24,7 @@ use super::{
     node_calls::NodeCalls,
 };
 use crate::{
-    base::error::Result,
+    base::{error::Result, known_bugs::KnownBug},
     group::calls::{
         call::{Answer, lacks_leader},
         call_gate::{CallGate, ending_of},
@@ -159,7 +159,12 @@ impl ConnectionTask {
 
     fn tick(&mut self) {
         let now = self.now();
-        self.client.tick(now, &mut self.effects);
+        if self.connection.is_silent() && !KnownBug::SilentNodeGetsRepeats.is_back() {
+            // The answers wait on the link or the node is busy, and copies would make both worse.
+            self.client.expire_calls(now, &mut self.effects);
+        } else {
+            self.client.tick(now, &mut self.effects);
+        }
         self.node_calls.tick();
         self.discovery.tick(now, &mut self.moves);
         let silence_max = if self.is_quiet() { IDLE_PROBE_AFTER } else { PROBE_AFTER };

@@ -222,6 +222,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::MembersKnownLate => false,
         // This needs a cluster that has no directory yet, so a test in `survey.rs` shows it.
         KnownBug::ChangeMissesLateGroup => false,
+        // Few overloads show this, so a scenario does.
+        KnownBug::SilentNodeGetsRepeats => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.

@@ -174,7 +174,7 @@ impl Callers {
         self.calls_made.get() - self.ended.borrow().len() as u64
     }
 
-    pub(super) async fn await_answers(&self) {
+    pub(in super::super) async fn await_answers(&self) {
         loop {
             sleep(Duration::from_millis(100)).await;
             if self.unanswered() == 0 {
@@ -193,7 +193,7 @@ impl Callers {
 
     /// Panics unless all calls since a time have succeeded within `limit`.
     #[track_caller]
-    pub(super) fn assert_served(&self, since: Instant, limit: Duration, when: &str) {
+    pub(in super::super) fn assert_served(&self, since: Instant, limit: Duration, when: &str) {
         for call in self.ended.borrow().iter().filter(|call| call.began >= since) {
             let Ended { took, result, .. } = call;
             assert!(result.is_ok() && *took <= limit, "{when}, a call takes {took:?}: {result:?}");

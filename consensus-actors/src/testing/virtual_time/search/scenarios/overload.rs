@@ -83,6 +83,31 @@ fn soak_rate_would_fall_without_gates() {
     commands_keep_their_rate();
 }
 
+// Goal: a client does not repeat queries whose answers are on their way, so later ones are quick.
+// Method: the answers to a burst of queries come in one frame, which takes longer than the client
+// otherwise waits before a repeat.
+#[test]
+fn slow_answers_are_sent_once() {
+    let bottlenecks = Bottlenecks { link_rate: 20_000, ..Bottlenecks::USUAL };
+    with_plan(bottlenecks.plan(), async |service| {
+        let callers = Callers::new(service, Load::Queries).await;
+        callers.offer(64, Duration::ZERO).await;
+        callers.await_answers().await;
+
+        let after_burst = Instant::now();
+        callers.offer(8, Duration::ZERO).await;
+        callers.await_answers().await;
+        callers.assert_served(after_burst, Duration::from_millis(700), "after slow answers");
+    });
+}
+
+#[test]
+#[should_panic(expected = "after slow answers")]
+fn copies_of_slow_answers_would_fill_the_link() {
+    KnownBug::put_back(Some(KnownBug::SilentNodeGetsRepeats));
+    slow_answers_are_sent_once();
+}
+
 // Goal: disks that become slow and erratic are not taken for an overload.
 #[test]
 fn slow_disks_refuse_nothing() {
