@@ -237,6 +237,7 @@ pub(super) async fn run_admitted<T, F: Future<Output = Result<T>>>(
         lane: Source::current() as u32,
         key: range_hash,
         calls_service: false,
+        has_busy_key: false,
         disk_time_ms: gate.sync_time_ms(),
         bytes: SCAN_WEIGHT_BYTES,
         timeout,

@@ -68,6 +68,7 @@ impl Admission {
             lane: lane_for(unreliable_participants(plan)),
             key: busiest.map_or(0, |slot| *slot as u32),
             calls_service: plan.has_services(),
+            has_busy_key: false,
             disk_time_ms: self.disk_time_ms(),
             bytes: plan.branches.iter().map(Branch::bytes).sum(),
             timeout,
@@ -91,10 +92,16 @@ impl Admission {
         }
         let lane = lane_for(names.into_iter());
         let disk_time_ms = self.disk_time_ms();
-        self.enter(
-            Demand { lane, key: 0, calls_service: true, disk_time_ms, bytes, timeout },
-            Vec::new(),
-        )
+        let demand = Demand {
+            lane,
+            key: 0,
+            calls_service: true,
+            has_busy_key: false,
+            disk_time_ms,
+            bytes,
+            timeout,
+        };
+        self.enter(demand, Vec::new())
     }
 
     fn disk_time_ms(&self) -> u32 {
@@ -115,6 +122,7 @@ impl Admission {
         match slots.iter().copied().filter(is_busy).max_by_key(users_of) {
             Some(slot) => Demand {
                 lane: lane_of(slot),
+                has_busy_key: true,
                 bytes: common.bytes + BUSY_KEY_WEIGHT_BYTES,
                 ..common
             },

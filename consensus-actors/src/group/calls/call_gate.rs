@@ -111,6 +111,7 @@ impl CallGate {
                 lane: call.common_lane(),
                 key: 0,
                 calls_service: false,
+                has_busy_key: false,
                 disk_time_ms: syncs * self.sync_time_ms,
                 bytes,
                 timeout,

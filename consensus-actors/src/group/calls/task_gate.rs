@@ -235,6 +235,7 @@ mod tests {
             lane: 0,
             key: 0,
             calls_service: false,
+            has_busy_key: false,
             disk_time_ms: 0,
             bytes: 1 << 20,
             timeout,

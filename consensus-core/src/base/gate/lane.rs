@@ -70,7 +70,7 @@ impl Shedding {
 impl<T> Lane<T> {
     pub(super) fn new(first: Demand) -> Box<Self> {
         Box::new(Self {
-            window: Window::new(first.calls_service),
+            window: Window::new(first.calls_service, first.has_busy_key),
             waiting: VecDeque::new(),
             waiting_cost: 0,
             waiting_bytes: 0,

@@ -43,6 +43,8 @@ pub struct Demand {
     pub key: u32,
     /// Whether the calls of the lane need something outside of the cluster, which may be slow.
     pub calls_service: bool,
+    /// Whether all calls of the lane use one key, at whose lock they may have to take turns.
+    pub has_busy_key: bool,
     /// How long the syncs that the call needs take at present, without any queue.
     pub disk_time_ms: u32,
     /// The size of the request.

@@ -26,6 +26,10 @@ struct Model {
     hanging: u64,
     /// So many calls at the beginning never get an answer either.
     hanging_first: u64,
+    /// Of ten calls, so many find a lock free, and pass those that wait at the server.
+    lucky: u64,
+    /// Whether the gate is told that all calls need that lock.
+    has_busy_key: bool,
 }
 
 const MODEL: Model = Model {
@@ -41,6 +45,8 @@ const MODEL: Model = Model {
     lanes: 1,
     hanging: 0,
     hanging_first: 0,
+    lucky: 0,
+    has_busy_key: false,
 };
 
 const SERVICE: Model = Model { capacity: 100_000, is_service: true, ..MODEL };
@@ -67,6 +73,9 @@ struct Server {
 impl Server {
     /// Returns when a call is answered.
     fn serve(&mut self, model: Model, number: u64, now: u64) -> u64 {
+        if number % 10 < model.lucky {
+            return now + model.delay;
+        }
         let begins_micros = self.busy_until_micros.max(now * 1_000);
         self.busy_until_micros = begins_micros + 1_000_000 / model.capacity;
         let done = self.busy_until_micros / 1_000;
@@ -148,6 +157,7 @@ impl Run {
             lane: (call.number % self.model.lanes) as u32,
             key: if self.model.hangs(call.number) { 0 } else { call.number as u32 },
             calls_service: self.model.is_service,
+            has_busy_key: self.model.has_busy_key,
             disk_time_ms: self.model.disk_time_ms(call.made),
             bytes: 0,
             timeout: Duration::from_millis(self.model.timeout),
@@ -215,6 +225,29 @@ fn overload_keeps_the_rate() {
             }
         }
     }
+}
+
+fn check_overload_with_lucky_calls(has_busy_key: bool) {
+    for capacity in [10, 20] {
+        let lock = Model { capacity, lucky: 2, has_busy_key, ..MODEL };
+        let model = Model { delay: 20, syncs: 1, reports_disk: true, ..lock };
+        let seconds = model.run(&[30 * capacity; 40]);
+        let late: u64 = seconds[10..35].iter().map(|second| second.failed_later).sum();
+        assert!(late <= capacity, "{late} calls fail late: {seconds:?}");
+        assert!(served(&seconds[10..35]) >= 25 * capacity * 7 / 10, "{seconds:?}");
+    }
+}
+
+// Goal: under overload, the few calls that find a busy key free do not let the whole flood start.
+#[test]
+fn lucky_calls_prove_no_room() {
+    check_overload_with_lucky_calls(true);
+}
+
+#[test]
+#[should_panic(expected = "calls fail late")]
+fn lucky_calls_would_let_the_flood_start() {
+    check_overload_with_lucky_calls(false);
 }
 
 // Goal: a burst that takes most of its timeout is served whole.
@@ -316,8 +349,15 @@ fn burst_of_slow_calls_is_not_refused() {
 #[test]
 fn calls_wait_only_while_others_run() {
     let timeout = Duration::from_secs(60);
-    let demand =
-        Demand { lane: 0, key: 0, calls_service: false, disk_time_ms: 0, bytes: 0, timeout };
+    let demand = Demand {
+        lane: 0,
+        key: 0,
+        calls_service: false,
+        has_busy_key: false,
+        disk_time_ms: 0,
+        bytes: 0,
+        timeout,
+    };
     let mut gate = Gate::default();
     for _ in 0..5_000 {
         gate.enqueue(Time::ZERO, demand, ()).expect("a burst may wait");
@@ -343,6 +383,7 @@ fn waiting_calls_are_bounded() {
             lane,
             key: 0,
             calls_service: false,
+            has_busy_key: false,
             disk_time_ms: 0,
             bytes: (1 << 20) - CALL_BYTES,
             timeout: Duration::MAX,

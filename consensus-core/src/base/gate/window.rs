@@ -75,6 +75,7 @@ pub(super) struct Window {
     /// Whether the calls need a service, and show no overload yet. Then latency proves nothing.
     is_tolerant: bool,
     calls_service: bool,
+    has_busy_key: bool,
     round: Round,
     round_began: Time,
     careful_until: Time,
@@ -98,13 +99,14 @@ pub(super) fn cost_of(demand: Demand) -> u64 {
 }
 
 impl Window {
-    pub(super) fn new(calls_service: bool) -> Self {
+    pub(super) fn new(calls_service: bool, has_busy_key: bool) -> Self {
         Self {
             size: OPEN_SIZE,
             load: 0,
             calls: 0,
             is_tolerant: calls_service,
             calls_service,
+            has_busy_key,
             round: Round::default(),
             round_began: Time::ZERO,
             careful_until: Time::ZERO,
@@ -146,13 +148,16 @@ impl Window {
 
     /// Returns how long a call will take that starts now, perhaps in a window that has just shrunk.
     pub(super) fn expected_latency(&self) -> Duration {
-        Duration::from_micros(self.usual_latency.min(2 * self.target))
+        let in_present_window = self.usual_latency * self.size / self.last_load.max(self.size);
+        let expected = in_present_window.max(self.base_latency.get()).min(self.usual_latency);
+        Duration::from_micros(expected.min(2 * self.target))
     }
 
     /// Forgets the measurements from before a pause, except for the base latency.
     #[cold]
     pub(super) fn forget_rounds(&mut self) {
-        *self = Self { base_latency: self.base_latency, ..Self::new(self.calls_service) };
+        let unused = Self::new(self.calls_service, self.has_busy_key);
+        *self = Self { base_latency: self.base_latency, ..unused };
     }
 
     /// Takes the first step of growth early, because a second round might come too late.
@@ -241,13 +246,16 @@ impl Window {
             size = self.size.max(GROWTH_MAX * round.highest_load);
         } else if is_careful && latency <= self.target {
             // Quick calls may have passed others that are stuck in a queue. The rate shows that.
-            let rate_allows = round.cost * self.target / now.micros_since(self.round_began).max(1);
-            size = size.min(rate_allows * 3 / 2 + round.mean_cost());
+            size = size.min(self.size_by_rate(now, &round));
+        }
+        if is_shedding && self.has_busy_key {
+            // Quick calls have found the key free for a moment, while the others still wait for it.
+            size = size.min(self.size.max(self.size_by_rate(now, &round)));
         }
         let is_slow = latency > QUEUE_DELAY.max(self.latency_of_disks());
-        if is_shedding && is_slow {
-            // The base latency may be the queue of another lane. If all lanes then grew quickly,
-            // each would prove a higher one to the others.
+        if is_shedding && (is_slow || self.has_busy_key) {
+            // The base latency may be the queue of another lane, as it often is at a busy key. If
+            // all lanes then grew quickly, each would prove a higher one to the others.
             let step = round.mean_cost().max(round.highest_load / 4);
             size = size.min(round.highest_load + step);
         }
@@ -283,6 +291,12 @@ impl Window {
     /// A call waits for the sync that is under way, and then for its own.
     fn latency_of_disks(&self) -> u64 {
         2 * self.disk_time
+    }
+
+    /// Returns half as much again as the lane has served within the target, at the rate of a round.
+    fn size_by_rate(&self, now: Time, round: &Round) -> u64 {
+        let served = round.cost * self.target / now.micros_since(self.round_began).max(1);
+        served * 3 / 2 + round.mean_cost()
     }
 
     fn fitting_size(&self, round: &Round) -> u64 {
@@ -321,14 +335,34 @@ fn has_risen(before: u64, after: u64) -> bool {
 mod tests {
     use super::*;
 
+    // Goal: the latency of a full window is not expected of calls that start after it has shrunk.
+    #[test]
+    fn smaller_window_is_expected_to_be_quicker() {
+        let mut window = Window::new(false, false);
+        window.target = 1_000_000;
+        window.usual_latency = 1_600_000;
+        window.last_load = 128;
+        for (size, expected_ms) in [(256, 1_600), (128, 1_600), (64, 800), (32, 400)] {
+            window.size = size;
+            assert_eq!(window.expected_latency(), Duration::from_millis(expected_ms));
+        }
+    }
+
     // Goal: two slow bursts of different sizes prove no base latency if the lane was idle between.
     #[test]
     fn separate_bursts_are_not_compared() {
         let timeout = Duration::from_secs(5);
-        let demand =
-            Demand { lane: 0, key: 0, calls_service: false, disk_time_ms: 0, bytes: 0, timeout };
+        let demand = Demand {
+            lane: 0,
+            key: 0,
+            calls_service: false,
+            has_busy_key: false,
+            disk_time_ms: 0,
+            bytes: 0,
+            timeout,
+        };
         for (was_idle, expected) in [(false, 1_000_000), (true, 0)] {
-            let mut window = Window::new(false);
+            let mut window = Window::new(false, false);
             let mut now = Time::ZERO;
             for calls in [120, 50] {
                 let shares = Vec::from_iter((0..calls).map(|_| window.start(now, demand)));

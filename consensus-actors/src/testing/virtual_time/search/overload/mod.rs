@@ -9,7 +9,7 @@ pub(super) mod hangs;
 pub(super) mod market;
 pub(super) mod rates;
 
-use std::{rc::Rc, time::Duration};
+use std::{env, rc::Rc, time::Duration};
 
 use self::callers::Load;
 use super::{plan::Plan, service::Service};
@@ -57,9 +57,19 @@ pub(super) fn slow_down(service: &Service) {
     }
 }
 
+/// Returns the load that `NODE_LOAD` names. The run then checks only the rates of that load.
+fn chosen_load() -> Option<Load> {
+    let name = env::var("NODE_LOAD").ok()?;
+    let load = Load::ALL.into_iter().find(|load| format!("{load:?}").starts_with(&name));
+    Some(load.expect("NODE_LOAD names one of `Load::ALL`, such as Commands"))
+}
+
 pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     slow_down(service);
     service.machines.count("overload");
+    if let Some(load) = chosen_load() {
+        return rates::check(service, load).await;
+    }
     rates::check(service, random.pick(&Load::ALL)).await;
     fairness::check_reads(service).await;
     fairness::check_payout(service).await;
