@@ -8,9 +8,17 @@ from cluster import Case, Writer, cli, eventually, kill, start
 SECRET = "12 Secret Street"
 
 
+def has_secret(file):
+    try:
+        return SECRET.encode() in file.read_bytes()
+    except FileNotFoundError:
+        # A running node has deleted it since it was listed.
+        return False
+
+
 def files_with_secret(nodes):
     files = [file for node in nodes for file in Path(node.data).rglob("*") if file.is_file()]
-    return [str(file) for file in files if SECRET.encode() in file.read_bytes()]
+    return [str(file) for file in files if has_secret(file)]
 
 
 class Erasure(Case):
