@@ -49,6 +49,17 @@ const MODEL: Model = Model {
     has_busy_key: false,
 };
 
+/// A small call within the cluster.
+pub(super) const DEMAND: Demand = Demand {
+    lane: 0,
+    key: 0,
+    calls_service: false,
+    has_busy_key: false,
+    disk_time_ms: 0,
+    bytes: 0,
+    timeout: Duration::from_secs(5),
+};
+
 const SERVICE: Model = Model { capacity: 100_000, is_service: true, ..MODEL };
 
 /// The fate of the calls that were made in one second.
@@ -349,15 +360,7 @@ fn burst_of_slow_calls_is_not_refused() {
 #[test]
 fn calls_wait_only_while_others_run() {
     let timeout = Duration::from_secs(60);
-    let demand = Demand {
-        lane: 0,
-        key: 0,
-        calls_service: false,
-        has_busy_key: false,
-        disk_time_ms: 0,
-        bytes: 0,
-        timeout,
-    };
+    let demand = Demand { timeout, ..DEMAND };
     let mut gate = Gate::default();
     for _ in 0..5_000 {
         gate.enqueue(Time::ZERO, demand, ()).expect("a burst may wait");
@@ -379,15 +382,8 @@ fn calls_wait_only_while_others_run() {
 fn waiting_calls_are_bounded() {
     let mut gate = Gate::default();
     let mut fill = |lane| {
-        let demand = Demand {
-            lane,
-            key: 0,
-            calls_service: false,
-            has_busy_key: false,
-            disk_time_ms: 0,
-            bytes: (1 << 20) - CALL_BYTES,
-            timeout: Duration::MAX,
-        };
+        let bytes = (1 << 20) - CALL_BYTES;
+        let demand = Demand { lane, bytes, timeout: Duration::MAX, ..DEMAND };
         (0..1_000).filter(|_| gate.enqueue(Time::ZERO, demand, ()).is_ok()).count()
     };
     assert_eq!([fill(0), fill(1), fill(2)], [256, 128, 64]);

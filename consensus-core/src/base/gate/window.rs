@@ -333,7 +333,7 @@ fn has_risen(before: u64, after: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::tests::DEMAND, *};
 
     // Goal: the latency of a full window is not expected of calls that start after it has shrunk.
     #[test]
@@ -351,21 +351,11 @@ mod tests {
     // Goal: two slow bursts of different sizes prove no base latency if the lane was idle between.
     #[test]
     fn separate_bursts_are_not_compared() {
-        let timeout = Duration::from_secs(5);
-        let demand = Demand {
-            lane: 0,
-            key: 0,
-            calls_service: false,
-            has_busy_key: false,
-            disk_time_ms: 0,
-            bytes: 0,
-            timeout,
-        };
         for (was_idle, expected) in [(false, 1_000_000), (true, 0)] {
             let mut window = Window::new(false, false);
             let mut now = Time::ZERO;
             for calls in [120, 50] {
-                let shares = Vec::from_iter((0..calls).map(|_| window.start(now, demand)));
+                let shares = Vec::from_iter((0..calls).map(|_| window.start(now, DEMAND)));
                 now = now + Duration::from_secs(1);
                 for share in shares {
                     window.finish(now, share, Ending::Served);
