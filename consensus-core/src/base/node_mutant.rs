@@ -204,4 +204,7 @@ crate::base::bug_switch::mutants! {
     /// A workflow takes new runs until its outbox is full.
     RunBacklogIgnored = "node-run-backlog-ignored", "hanging_steps_hold_up_only_their_name",
         "new runs are refused before they hold up the timers of the others";
+    /// An eventual replica whose log lags makes a removed node a voter again.
+    ViewFollowsOldMembers = "node-view-follows-old-members", "removed_node_stays_out",
+        "a replica proposes a view only if its log has the present one";
 }

@@ -113,6 +113,8 @@ pub(crate) struct Cluster {
     pub(crate) isolated: BTreeSet<u64>,
     /// Two nodes that do not reach each other.
     pub(crate) cut_link: BTreeSet<u64>,
+    /// The nodes that reach their peers, but get no news from the group's log.
+    pub(crate) lagging: BTreeSet<u64>,
     /// The messages that have not arrived.
     pub(crate) lost: Vec<(u64, Input)>,
     /// The members of the group's log.
@@ -178,6 +180,9 @@ impl Cluster {
     }
 
     fn read_log(&mut self, node: u64) {
+        if self.lagging.contains(&node) {
+            return;
+        }
         let log = self.log.clone().filter(|_| !self.isolated.contains(&node)).unwrap_or_default();
         self.inputs.push_back((node, Input::Metadata(Box::new(log), self.members.clone())));
     }

@@ -1,9 +1,14 @@
-//! The rules that let replicas forget the marks of deletes, and closed writers. Random runs seldom
-//! depend on them.
+//! The rules of views, and those that let replicas forget the marks of deletes and closed writers.
+//! Random runs seldom depend on them.
 
 use std::{collections::BTreeSet, panic::catch_unwind};
 
-use consensus_core::eventual::{Action, Failure, Level, Machine, Mutant, Request};
+use consensus_core::{
+    NodeId,
+    eventual::{Action, Config, Failure, Input, Level, Machine, Mutant, Request},
+    internal::set_eventual_bug,
+    mutants::NodeMutant,
+};
 
 use crate::{
     absences::repeats_count_once_after_a_long_cut,
@@ -113,4 +118,34 @@ fn scripts_find_bugs() {
         found.insert(mutant);
     }
     assert!(Mutant::ALL.iter().filter(|mutant| mutant.is_seldom()).eq(&found));
+}
+
+/// Removes node 3, and restarts node 1. That has the new view, but reads its log from the beginning.
+/// Returns the voters of node 2 afterwards.
+fn voters_after_a_late_log(configure: fn(&mut Config)) -> Vec<NodeId> {
+    let mut cluster = Cluster::with_rounds(None);
+    let founders = cluster.members.clone();
+    cluster.members.voters = [1, 2].map(id).into();
+    cluster.run(ALL_ROUNDS);
+
+    cluster.reconfigure = Some(configure);
+    cluster.lagging = [1].into();
+    cluster.start(1, Machine::of::<Cart>());
+    cluster.inputs.push_back((1, Input::Metadata(Box::default(), founders)));
+    cluster.run(ALL_ROUNDS);
+    cluster.replicas[&2].status().voters
+}
+
+// Goal: a node whose log has not reached the removal of a peer does not bring that peer back.
+#[test]
+fn removed_node_stays_out() {
+    assert_eq!(voters_after_a_late_log(|_| {}), [1, 2].map(id));
+}
+
+#[test]
+fn removed_node_would_return() {
+    let voters = voters_after_a_late_log(|config| {
+        set_eventual_bug(config, Some(NodeMutant::ViewFollowsOldMembers));
+    });
+    assert_eq!(voters, [1, 2, 3].map(id));
 }

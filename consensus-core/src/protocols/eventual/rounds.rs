@@ -18,6 +18,7 @@ use super::{
 use crate::{
     base::{
         bug_switch::mutant,
+        node_mutant::Mutant as NodeMutant,
         time::{Time, WallTime},
     },
     contract::membership::voters::NodeId,
@@ -53,6 +54,8 @@ pub(super) struct Round {
     last_finished: Option<u64>,
     /// The members of the group's log.
     target: Members,
+    /// The number of the view that the log had with these members. Peers may have a later one.
+    view_of_target: u64,
     has_seed: bool,
     report_at: Time,
     propose_at: Time,
@@ -92,6 +95,7 @@ impl Replica {
     ) {
         let Metadata { view, rounds, seed } = metadata;
         self.round.target = target;
+        self.round.view_of_target = view.as_ref().map_or(0, |view| view.number);
         if let Some(view) = view {
             // An earlier release may have stored the founders for a group that never began with
             // them.
@@ -310,7 +314,10 @@ impl Replica {
     fn next_view(&self, reports: &[Reported<'_>]) -> Option<MetadataCommand> {
         let view = &self.progress.view;
         let target = &self.round.target;
-        if target.voters.is_empty() {
+        // If the view has come from a peer, this node's log may still have the members before it.
+        let is_target_outdated = self.round.view_of_target < view.number
+            && !self.config.node_bugs.has(NodeMutant::ViewFollowsOldMembers);
+        if target.voters.is_empty() || is_target_outdated {
             return None;
         }
         let have_all_reported = reports.len() == view.replicas().count();
