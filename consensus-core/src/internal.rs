@@ -6,6 +6,16 @@
 pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::eventual::host::set_eventual_bug;
+use crate::{
+    base::time::Time,
+    client::{Client, ClientEffect},
+    contract::log::Index,
+    state::transaction::{Answer, TransactionCommand},
+    storage::{
+        journal::{Disk, DiskError, Journal, JournalError},
+        snapshot::Store,
+    },
+};
 pub use crate::{
     base::{
         gate::{Demand, Ending, Gate, Permit, Turn},
@@ -60,14 +70,6 @@ pub use crate::{
             key::yielding,
             scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
         },
-    },
-};
-use crate::{
-    contract::log::Index,
-    state::transaction::{Answer, TransactionCommand},
-    storage::{
-        journal::{Disk, DiskError, Journal, JournalError},
-        snapshot::Store,
     },
 };
 
@@ -132,4 +134,10 @@ pub fn remove_snapshots_before(
     first: Index,
 ) -> Result<(), DiskError> {
     store.remove_before(first)
+}
+
+/// Finishes the calls of a client whose deadline has passed. A host calls this instead of
+/// [`Client::tick`] while it knows that sending a call again cannot help.
+pub fn expire_calls<W>(client: &mut Client<W>, now: Time, out: &mut Vec<ClientEffect<W>>) {
+    client.expire_calls(now, out);
 }

@@ -511,9 +511,8 @@ impl<W> Client<W> {
         }
     }
 
-    /// Finishes calls whose deadline has passed. A host calls this instead of [`Self::tick`] while
-    /// it knows that sending a call again cannot help.
-    pub fn expire_calls(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
+    /// Finishes calls whose deadline has passed, and sends none again.
+    pub(crate) fn expire_calls(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
         self.close_batch();
         for id in self.calls.keys_where(|call| call.is_over(now)) {
             self.expire(now, id, out);

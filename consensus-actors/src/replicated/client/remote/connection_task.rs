@@ -10,6 +10,7 @@ use consensus_core::{
         Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Response,
     },
     codec::{Decode, DecodeError, take_u32},
+    internal::expire_calls,
     replica::BATCHES_FROM,
     sorted::SortedMap,
 };
@@ -161,7 +162,7 @@ impl ConnectionTask {
         let now = self.now();
         if self.connection.is_silent() && !KnownBug::SilentNodeGetsRepeats.is_back() {
             // The answers wait on the link or the node is busy, and copies would make both worse.
-            self.client.expire_calls(now, &mut self.effects);
+            expire_calls(&mut self.client, now, &mut self.effects);
         } else {
             self.client.tick(now, &mut self.effects);
         }
