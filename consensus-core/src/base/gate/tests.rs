@@ -261,13 +261,48 @@ fn lucky_calls_would_let_the_flood_start() {
     check_overload_with_lucky_calls(false);
 }
 
-// Goal: a burst that takes most of its timeout is served whole.
+/// Queues a burst, of which one call ends quickly in each tenth of a second while the others run on.
+fn check_burst_with_lucky_calls(has_busy_key: bool) {
+    let demand = Demand { has_busy_key, timeout: Duration::from_secs(3_600), ..DEMAND };
+    let mut gate = Gate::default();
+    for _ in 0..5_000 {
+        gate.enqueue(Time::ZERO, demand, ()).expect("a burst may wait");
+    }
+    let mut running = Vec::new();
+    for now in (0..2_000).step_by(100) {
+        if let Some(latest) = running.pop() {
+            gate.finish(at(now), latest, Ending::Served);
+        }
+        for turn in gate.poll(at(now)) {
+            let Turn::Start((), permit, _) = turn else { panic!("a patient call is refused") };
+            running.push(permit);
+        }
+    }
+    assert!(running.len() <= 128, "{} calls run", running.len());
+}
+
+// Goal: nor do they let a burst start. Its calls could then no longer leave with their callers.
+#[test]
+fn lucky_calls_let_no_burst_start() {
+    check_burst_with_lucky_calls(true);
+}
+
+#[test]
+#[should_panic(expected = "calls run")]
+fn lucky_calls_would_let_a_burst_start() {
+    check_burst_with_lucky_calls(false);
+}
+
+// Goal: a burst that takes most of its timeout is served whole, even if all calls share a key.
 #[test]
 fn burst_is_not_refused() {
-    for (delay, timeout) in [(5, 5_000), (200, 5_000), (5, 60_000), (800, 60_000)] {
-        let calls = MODEL.capacity * timeout / 1_000 * 9 / 10;
-        let seconds = Model { delay, timeout, ..MODEL }.run(&[calls]);
-        assert_eq!(served(&seconds), calls, "{delay} {timeout}: {seconds:?}");
+    for has_busy_key in [false, true] {
+        for (delay, timeout) in [(5, 5_000), (200, 5_000), (5, 60_000), (800, 60_000)] {
+            let calls = MODEL.capacity * timeout / 1_000 * 9 / 10;
+            let model = Model { delay, timeout, has_busy_key, ..MODEL };
+            let seconds = model.run(&[calls]);
+            assert_eq!(served(&seconds), calls, "{model:?}: {seconds:?}");
+        }
     }
 }
 
@@ -317,8 +352,11 @@ fn shared_syncs_are_learned() {
 fn reported_disk_is_not_throttled() {
     for (syncs, delay, jitter) in [(1, 400, 0), (1, 10, 400), (1, 100, 1_400), (3, 10, 400)] {
         let disk = Model { capacity: 100_000, reports_disk: true, delayed_from: 5_000, ..MODEL };
-        let seconds = Model { syncs, delay, jitter, ..disk }.run(&[200; 40]);
-        assert_eq!(served(&seconds), 40 * 200, "{syncs} {delay} {jitter}: {seconds:?}");
+        for has_busy_key in [false, true] {
+            let model = Model { syncs, delay, jitter, has_busy_key, ..disk };
+            let seconds = model.run(&[200; 40]);
+            assert_eq!(served(&seconds), 40 * 200, "{model:?}: {seconds:?}");
+        }
     }
 }
 

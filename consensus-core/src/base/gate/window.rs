@@ -248,7 +248,7 @@ impl Window {
             // Quick calls may have passed others that are stuck in a queue. The rate shows that.
             size = size.min(self.size_by_rate(now, &round));
         }
-        if is_shedding && self.has_busy_key {
+        if self.has_busy_key && !self.is_tolerant {
             // Quick calls have found the key free for a moment, while the others still wait for it.
             size = size.min(self.size.max(self.size_by_rate(now, &round)));
         }
