@@ -6,22 +6,13 @@
 pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::eventual::host::set_eventual_bug;
-use crate::{
-    base::time::Time,
-    client::{Client, ClientEffect},
-    contract::log::Index,
-    state::transaction::{Answer, TransactionCommand},
-    storage::{
-        journal::{Disk, DiskError, Journal, JournalError},
-        snapshot::Store,
-    },
-};
 pub use crate::{
     base::{
         gate::{Demand, Ending, Gate, Permit, Turn},
         invariant::{Checked, Violation, assert_holds, require},
         panics::panic_message,
     },
+    client::timeouts::expire_calls,
     protocols::{
         eventual::{
             erasure::PulledChanges,
@@ -70,6 +61,14 @@ pub use crate::{
             key::yielding,
             scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
         },
+    },
+};
+use crate::{
+    contract::log::Index,
+    state::transaction::{Answer, TransactionCommand},
+    storage::{
+        journal::{Disk, DiskError, Journal, JournalError},
+        snapshot::Store,
     },
 };
 
@@ -134,10 +133,4 @@ pub fn remove_snapshots_before(
     first: Index,
 ) -> Result<(), DiskError> {
     store.remove_before(first)
-}
-
-/// Finishes the calls of a client whose deadline has passed. A host calls this instead of
-/// [`Client::tick`] while it knows that sending a call again cannot help.
-pub fn expire_calls<W>(client: &mut Client<W>, now: Time, out: &mut Vec<ClientEffect<W>>) {
-    client.expire_calls(now, out);
 }

@@ -21,6 +21,7 @@ mod leader_discovery;
 mod mutant;
 mod routing;
 mod sending;
+pub(crate) mod timeouts;
 mod unanswered;
 mod wire;
 #[cfg(feature = "mutants")]
@@ -51,7 +52,7 @@ pub use wire::{Answered, Attempted, Failure, Request, Response};
 pub use self::RetryTimes as Patience;
 use crate::{
     base::{
-        bug_switch::{Bugs, mutant},
+        bug_switch::Bugs,
         time::{Time, WallTime},
     },
     contract::{
@@ -509,46 +510,6 @@ impl<W> Client<W> {
             self.unanswered.remove(number);
             call.take_out_of_envelope();
         }
-    }
-
-    /// Finishes calls whose deadline has passed, and sends none again.
-    pub(crate) fn expire_calls(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
-        self.close_batch();
-        for id in self.calls.keys_where(|call| call.is_over(now)) {
-            self.expire(now, id, out);
-        }
-    }
-
-    /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
-    pub fn tick(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
-        self.close_batch();
-        let is_over = |call: &Call<W>| call.is_over(now);
-        let is_due = |call: &Call<W>| call.due.is_some_and(|due| now >= due);
-        for id in self.calls.keys_where(|call| is_over(call) || is_due(call)) {
-            match self.calls.get(id).is_some_and(is_over) {
-                true => self.expire(now, id, out),
-                false if self.is_queued(now, id) => {}
-                false => self.make_ready(id),
-            }
-        }
-    }
-
-    /// Returns whether an unanswered call is behind others whose replies are still coming. Then the
-    /// leader is only slow, and a copy of the call would make it slower.
-    fn is_queued(&self, now: Time, id: CallId) -> bool {
-        let Some(call) = self.calls.get(id) else { return false };
-        let last_reply = if call.is_query() { self.last_query } else { self.last_command };
-        let Some((last, replied_at)) = last_reply else { return false };
-        last < id
-            && now < replied_at + self.retry_times.retry_after
-            && call.open.unanswered() == call.sent
-    }
-
-    fn expire(&mut self, now: Time, id: CallId, out: &mut Vec<ClientEffect<W>>) {
-        let Some(call) = self.calls.get(id) else { return };
-        let error = call.deadline_error(now, self.leader());
-        mutant! { let error = wrong::deadline_denies_open_attempt(self.bugs, error) }
-        self.finish(id, Err(error), out);
     }
 
     fn make_ready(&mut self, id: CallId) {
