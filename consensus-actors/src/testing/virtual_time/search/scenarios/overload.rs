@@ -150,7 +150,7 @@ fn soak_other_protocols_keep_their_rate() {
 }
 
 #[test]
-#[should_panic(expected = "in a burst, a call takes")]
+#[should_panic(expected = "the end of a transaction takes")]
 fn soak_one_group_would_flood_a_link() {
     KnownBug::put_back(Some(KnownBug::GroupFloodsLink));
     soak_other_protocols_keep_their_rate();
