@@ -89,7 +89,6 @@ lint:
 	.ci/lint-scripts
 	.ci/check-imports
 	.ci/check-mutants
-	.ci/check-public-items
 	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 
 doc:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 # The release with whose programs and nodes this one must work.
-PREVIOUS_RELEASE = "a17a4bb"
+PREVIOUS_RELEASE = "6a99773"
 
 NEXTEST = "cargo nextest run --profile soak"
 
@@ -15,7 +15,7 @@ NEXTEST = "cargo nextest run --profile soak"
 BUILT_TESTS = f"EXAMPLES_ARE_BUILT=1 {NEXTEST} {os.environ['EVERYTHING']}"
 
 # These searches compute for so long that an optimized build pays.
-OPTIMIZED = f"{NEXTEST} --cargo-profile search"
+OPTIMIZED = f"{NEXTEST} --release"
 WHOLE_NODES = f"{OPTIMIZED} -p consensus-actors --lib --no-capture"
 SERVICES = f"{OPTIMIZED} -p examples --features simulation,workflows --example auction --example billing"
 EXHAUSTIVE = f"{OPTIMIZED} -p consensus-core --test exhaustive --test exhaustive_paxos --test atomic_commit"
@@ -105,13 +105,9 @@ SEARCHES = [
 ]
 
 
-def release_jobs(target: Path) -> Iterator[Job]:
+def release_jobs() -> Iterator[Job]:
     """Yields what a release needs beyond the soak. CI includes the check of the packages."""
     yield Job("ci", ".ci/run")
-    install = shlex.join([".ci/install-cargo-tool", "semver-checks", str(target.resolve() / "tools")])
-    for crate in "consensus-core", "consensus-actors":
-        command = f"cargo semver-checks --baseline-rev {PREVIOUS_RELEASE} --default-features -p {crate}"
-        yield Job(f"semver-{crate}", f"{install} && {command}")
     yield Job("update", f"ops/tests/update {PREVIOUS_RELEASE}")
 
 

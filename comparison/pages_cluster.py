@@ -54,8 +54,11 @@ class Cluster(ExitStack):
         return self
 
     def start(self, node: int) -> None:
+        data = self.data / str(node)
+        if node < self.founders and not data.exists():
+            subprocess.run([self.program, "init", f"--data={data}"], check=True, stdout=subprocess.DEVNULL)
         members = "--peers=" + ",".join(f"{n + 1}={self.peers[n]}" for n in range(self.founders))
-        command = [*self.wrapper, self.program, "serve", f"--id={node + 1}", "--cluster=bench", f"--data={self.data}/{node}",
+        command = [*self.wrapper, self.program, "serve", f"--id={node + 1}", "--cluster=bench", f"--data={data}",
                    f"--http={self.http[node]}", f"--listen={self.listen_address(node)}", *self.flags,
                    members if node < self.founders else f"--join={self.peers[0]}"]
         with open(self.data / f"{node}.log", "a") as log:

@@ -1,7 +1,7 @@
 //! A node inside an axum program, which keeps its own `main`, runtime, server and logging.
 //!
 //! ```console
-//! $ cargo run -p examples --example embedded
+//! $ cargo run -p examples --example embedded -- --new-cluster    # later without the option
 //! $ curl -X POST localhost:3000/visits
 //! ```
 //!
@@ -20,7 +20,12 @@ async fn main() -> Result {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).init();
 
     // The node has threads of its own, and its clients work on any runtime.
-    let node = Node::builder().environment()?.start()?;
+    let mut builder = Node::builder().environment()?;
+    // Without the option, an empty data directory is an error, since its volume may be missing.
+    if env::args().any(|argument| argument == "--new-cluster") {
+        builder = builder.found_if_empty();
+    }
+    let node = builder.start()?;
     let visits = node.host::<Visits>("visits").await?;
     let app = Router::new().route("/visits", post(visit)).with_state(visits);
 

@@ -23,7 +23,7 @@ pub(crate) fn numbers(nodes: impl IntoIterator<Item = NodeId>) -> Vec<u64> {
 /// An error, as in RFC 9457.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Problem {
+pub(crate) struct Problem<R = Value> {
     pub(crate) r#type: String,
     pub(crate) title: String,
     pub(crate) status: u16,
@@ -34,7 +34,7 @@ pub(crate) struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) call: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reply: Option<Value>,
+    pub(crate) reply: Option<R>,
 }
 
 impl From<Problem> for Error {
@@ -47,8 +47,8 @@ impl From<Problem> for Error {
 /// The reply to a command or a query.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Reply {
-    pub(crate) reply: Value,
+pub(crate) struct Reply<R = Value> {
+    pub(crate) reply: R,
 }
 
 /// `GET /v1/status`.
@@ -264,6 +264,8 @@ pub(crate) struct Diagnosis {
     pub(crate) clock_error_max_ms: u64,
     /// The settings that nodes should share, by group or family. Those of the node have no name.
     pub(crate) settings: SortedMap<String, SortedMap<String, String>>,
+    /// Where the node has settings for a group that it does not host.
+    pub(crate) unused_settings: Vec<String>,
     pub(crate) program_release: Option<String>,
 }
 
@@ -347,11 +349,11 @@ pub(crate) struct IndexRow {
 /// A page of a scan or a lookup.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Keys {
+pub(crate) struct Keys<R = Value> {
     pub(crate) keys: Vec<String>,
     /// The answer of each key, if there was a query.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) replies: Option<Vec<Value>>,
+    pub(crate) replies: Option<Vec<R>>,
     pub(crate) next: Option<String>,
 }
 
@@ -834,8 +836,8 @@ pub(crate) struct Decided {
 /// The replies of a committed transaction.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Replies {
-    pub(crate) replies: Vec<Value>,
+pub(crate) struct Replies<R = Value> {
+    pub(crate) replies: Vec<R>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

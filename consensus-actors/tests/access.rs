@@ -122,7 +122,7 @@ impl Served {
     fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
         let peer = free_address();
-        let builder = Node::builder().peer(1, &peer).data(data.path());
+        let builder = Node::builder().found_if_empty().peer(1, &peer).data(data.path());
         let node = builder.http("127.0.0.1:0").public_http("127.0.0.1:0").start().unwrap();
         Self { node, peer, _data: data }
     }
@@ -293,7 +293,9 @@ async fn signed_requests_are_checked() {
     let keys = data.path().join("keys");
     generate_keys(&keys, 1..=4, &["shop"]).unwrap();
     let peers = [(); 4].map(|()| free_address());
-    let cluster = (1..).zip(&peers).fold(Node::builder(), |builder, (id, at)| builder.peer(id, at));
+    let cluster = (1..)
+        .zip(&peers)
+        .fold(Node::builder().found_if_empty(), |builder, (id, at)| builder.peer(id, at));
     let mut nodes = Vec::new();
     let mut local = Vec::new();
     for id in 1..=4 {

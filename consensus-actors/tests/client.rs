@@ -43,7 +43,8 @@ impl Counter {
 /// Starts a single node that hosts a counter.
 async fn single() -> (Node, CounterClient, TempDir) {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let node = Node::builder().data(data.path()).start().expect("a single node starts");
+    let node =
+        Node::builder().found_if_empty().data(data.path()).start().expect("a single node starts");
     let hits = node.host::<Counter>("hits").await.expect("it hosts");
     (node, hits, data)
 }
@@ -121,7 +122,7 @@ async fn confirmed_commands_survive_a_restart() {
     let error = hits.add(1).await.expect_err("the node has stopped");
     assert_eq!(error.code(), Code::Stopping);
 
-    let node = Node::builder().data(data.path()).start().expect("it starts again");
+    let node = Node::builder().found_if_empty().data(data.path()).start().expect("it starts again");
     let hits = node.host::<Counter>("hits").await.expect("it hosts");
     assert_eq!(hits.get().await.expect("read"), 10);
     node.stop();
@@ -160,7 +161,7 @@ async fn no_majority_ends_at_the_deadline() {
     let node = (1..=3)
         .map(peer)
         .zip(1..)
-        .fold(Node::builder(), |builder, (address, id)| builder.peer(id, address));
+        .fold(Node::builder().found_if_empty(), |builder, (address, id)| builder.peer(id, address));
     let node = node.data(data.path()).start().expect("a node starts without its peers");
     let hits = node.host::<Counter>("hits").await.expect("hosting needs no leader");
     let error = hits.add(1).deadline("300ms").await.expect_err("nobody leads");
@@ -175,7 +176,10 @@ async fn three_nodes_replicate() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let peers: Vec<String> = (1..=3).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     let start = |id: u64| {
-        let builder = peers.iter().zip(1..).fold(Node::builder(), |b, (peer, id)| b.peer(id, peer));
+        let builder = peers
+            .iter()
+            .zip(1..)
+            .fold(Node::builder().found_if_empty(), |b, (peer, id)| b.peer(id, peer));
         let builder = builder
             .id(id)
             .data(data.path().join(id.to_string()))
@@ -211,7 +215,8 @@ async fn first_journal_file_is_ready_at_the_start() {
         let files = std::fs::read_dir(data.path().join("journal")).expect("the directory exists");
         files.map(|file| file.and_then(|entry| entry.metadata()).expect("a file").len()).collect()
     };
-    let node = Node::builder().data(data.path()).start().expect("a single node starts");
+    let node =
+        Node::builder().found_if_empty().data(data.path()).start().expect("a single node starts");
     assert_eq!(lengths(), [16 << 20]);
     let hits = node.host::<Counter>("hits").await.expect("it hosts");
     assert_eq!(hits.add(1).await.expect("added"), 1);
@@ -225,7 +230,8 @@ async fn first_journal_file_is_ready_at_the_start() {
 async fn failed_journal_is_reported_without_a_log() {
     const DATA: &str = "FAILING_NODE_DATA";
     if let Some(data) = std::env::var_os(DATA).map(std::path::PathBuf::from) {
-        let node = Node::builder().data(&data).start().expect("a single node starts");
+        let node =
+            Node::builder().found_if_empty().data(&data).start().expect("a single node starts");
         std::fs::remove_dir_all(data.join("journal")).expect("the directory can be removed");
         let hits = node.host::<Counter>("hits").await.expect("it hosts");
         panic!("the process continues: {:?}", hits.add(1).await);
@@ -271,13 +277,14 @@ fn builder_refuses_what_cannot_work() {
         let error = builder.start().expect_err("it cannot work");
         (error.code(), error.message().to_owned())
     };
-    let (code, message) = refused(Node::builder().heartbeat(Duration::from_millis(400)));
+    let (code, message) =
+        refused(Node::builder().found_if_empty().heartbeat(Duration::from_millis(400)));
     assert_eq!(code, Code::Config);
     assert!(message.contains("set heartbeat to 333ms or less"), "{message}");
-    let (code, message) = refused(Node::builder().id(4).peer(1, "127.0.0.1:1"));
+    let (code, message) = refused(Node::builder().found_if_empty().id(4).peer(1, "127.0.0.1:1"));
     assert_eq!(code, Code::Config);
     assert!(message.contains("add 4=HOST:PORT, or set --id to one of: 1"), "{message}");
-    let (code, message) = refused(Node::builder().http("0.0.0.0:0"));
+    let (code, message) = refused(Node::builder().found_if_empty().http("0.0.0.0:0"));
     assert_eq!(code, Code::NotLoopback);
     assert!(message.contains("no TLS yet"), "{message}");
 }

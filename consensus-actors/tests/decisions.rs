@@ -104,7 +104,11 @@ fn without_a_majority_no_value_is_returned(protocol: DecisionProtocol) {
     let directory = tempfile::tempdir().unwrap();
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
     let start = |id: u64| {
-        let builder = Node::builder().cluster("decisions").id(id).decisions_protocol(protocol);
+        let builder = Node::builder()
+            .found_if_empty()
+            .cluster("decisions")
+            .id(id)
+            .decisions_protocol(protocol);
         let builder = (1..=3)
             .zip(&ports)
             .fold(builder, |builder, (peer, port)| builder.peer(peer, format!("127.0.0.1:{port}")));
@@ -167,7 +171,7 @@ async fn different_protocols_are_reported() {
 fn data_of_the_other_protocol_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let start = |protocol: DecisionProtocol| {
-        let builder = Node::builder().cluster("decisions").data(directory.path());
+        let builder = Node::builder().found_if_empty().cluster("decisions").data(directory.path());
         builder.decisions_protocol(protocol).start()
     };
     let [paxos, fast] = DecisionProtocol::ALL;

@@ -293,8 +293,9 @@ async fn remote_client_has_all_calls() {
     let data = tempfile::tempdir().unwrap();
     let addresses = [(); 3].map(|()| free_address());
     let start = |id: u64| {
-        let node =
-            (1..).zip(&addresses).fold(Node::builder(), |builder, (id, at)| builder.peer(id, at));
+        let node = (1..)
+            .zip(&addresses)
+            .fold(Node::builder().found_if_empty(), |builder, (id, at)| builder.peer(id, at));
         node.id(id).data(data.path().join(id.to_string())).start().unwrap()
     };
     let nodes = [1, 2, 3].map(start);

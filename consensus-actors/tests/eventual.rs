@@ -213,7 +213,9 @@ async fn sessions_wait_for_their_past() {
 async fn remote_clients_call_one_node() {
     let data = tempfile::tempdir().unwrap();
     let address = free_address();
-    let start = || Node::builder().id(1).data(data.path()).peer(1, &address).start().unwrap();
+    let start = || {
+        Node::builder().found_if_empty().id(1).data(data.path()).peer(1, &address).start().unwrap()
+    };
     let node = start();
     node.family::<Cart>("carts").await.unwrap();
     node.host::<Visits>("eventual").protocol(Protocol::Eventual).await.unwrap();

@@ -48,7 +48,8 @@ async fn list_down(folders: &Family<Folder>, prefix: &str, start: &str) -> Vec<S
 #[tokio::test]
 async fn prefixes_are_listed_downwards_and_deleted() {
     let data = tempfile::tempdir().unwrap();
-    let node = Node::builder().id(1).cluster("test").data(data.path()).start().unwrap();
+    let node =
+        Node::builder().found_if_empty().id(1).cluster("test").data(data.path()).start().unwrap();
     let with_log = |name| node.family::<Folder>(name).each(|group| group.protocol(Protocol::Raft));
     for hosting in [
         node.family::<Folder>("eventual"),

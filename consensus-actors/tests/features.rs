@@ -383,6 +383,7 @@ impl Cluster {
             Setup::Plain | Setup::Leases => 1,
         };
         let mut builder = Node::builder()
+            .found_if_empty()
             .protocol(protocol)
             .deadline(PATIENCE)
             .threads(1)

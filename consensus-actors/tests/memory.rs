@@ -165,7 +165,7 @@ impl Watched {
 async fn snapshots_come_from_the_standby_copy() {
     let data = tempfile::tempdir().unwrap();
     for first in [1, 301] {
-        let node = Node::builder().id(1).data(data.path()).start().unwrap();
+        let node = Node::builder().found_if_empty().id(1).data(data.path()).start().unwrap();
         let hosting = node.host::<Watched>("watched").snapshot_every(20).snapshot_standby();
         let watched = hosting.await.unwrap();
         COPIED_ON.lock().unwrap().clear();

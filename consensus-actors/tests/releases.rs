@@ -190,7 +190,7 @@ fn former_and_later_release_serve_together() {
 }
 
 fn start(directory: &Path) -> Node {
-    Node::builder().data(directory).start().expect("the node starts")
+    Node::builder().found_if_empty().data(directory).start().expect("the node starts")
 }
 
 // Goal: once all members have the later release, all its changes take effect at the same log entry.
@@ -245,7 +245,8 @@ fn group_skips_an_unreadable_entry() {
         assert_eq!(former.apply(&FormerCommand::Add { by: 5 }).await, Ok(5));
         node.stop();
 
-        let start = || Node::builder().data(directory.path()).http("127.0.0.1:0").start();
+        let start =
+            || Node::builder().found_if_empty().data(directory.path()).http("127.0.0.1:0").start();
         let node = start().expect("the node starts");
         let renamed = node.host::<Renamed>("total").await.expect("it is hosted");
         let stopped = until(async || {

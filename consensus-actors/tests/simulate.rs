@@ -144,6 +144,7 @@ fn order_of_a_hash_map_is_found() {
 struct Cached {
     values: BTreeMap<String, u64>,
     /// A snapshot does not contain this field.
+    #[replica(trust = "a mistake, since a reply depends on it")]
     #[serde(skip)]
     sum: u64,
 }

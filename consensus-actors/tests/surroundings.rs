@@ -114,7 +114,7 @@ fn nodes_use_only_the_given_network_and_disk() {
     for round in 1..=2 {
         let pipes = Pipes::default();
         let nodes = Vec::from_iter(disks.iter().map(|(id, root)| {
-            let founders = (1..=3).fold(Node::builder(), |builder, peer| {
+            let founders = (1..=3).fold(Node::builder().found_if_empty(), |builder, peer| {
                 builder.peer(peer, format!("127.0.0.1:{peer}"))
             });
             let builder = founders.cluster("own").id(*id).data(DATA);
@@ -146,7 +146,13 @@ fn subcommands_use_the_given_disk() {
     let disk = || Below(root.path().to_owned());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let add_five = |data: &str| {
-        let node = Node::builder().cluster("own").data(data).disk(disk()).start().unwrap();
+        let node = Node::builder()
+            .found_if_empty()
+            .cluster("own")
+            .data(data)
+            .disk(disk())
+            .start()
+            .unwrap();
         let add = async { node.host::<Total>("total").await?.add(5).deadline("30s").await };
         let sum = runtime.block_on(add).unwrap();
         node.stop();

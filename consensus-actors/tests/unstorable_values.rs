@@ -47,7 +47,12 @@ impl Jobs {
 }
 
 fn start(data: &Path) -> Node {
-    Node::builder().data(data).http("127.0.0.1:0").start().expect("a single node starts")
+    Node::builder()
+        .found_if_empty()
+        .data(data)
+        .http("127.0.0.1:0")
+        .start()
+        .expect("a single node starts")
 }
 
 /// Requests a snapshot, and returns the status of the response.

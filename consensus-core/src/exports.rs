@@ -3,23 +3,12 @@
 /// The trait with the methods of the generator that [`Cx::rng`] returns.
 pub use rand_chacha::rand_core::Rng;
 
-#[deprecated(note = "renamed to `msgpack`")]
-pub use crate::base::msgpack as encoding;
-#[deprecated(note = "renamed to `colocated_roles`")]
-pub use crate::contract::colocated_roles as ensemble;
-#[allow(deprecated, reason = "the former name")]
-pub use crate::contract::process::Seat;
-#[deprecated(note = "renamed to `record_mux`")]
-pub use crate::contract::record_mux as numbering;
 #[cfg(feature = "epaxos")]
 pub use crate::protocols::epaxos;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::mutants;
 #[cfg(feature = "zab")]
 pub use crate::protocols::zab;
-// The former name.
-#[doc(hidden)]
-pub use crate::state::spans as ranges;
 #[doc(hidden)]
 pub use crate::{
     base::sorted,

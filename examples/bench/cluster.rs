@@ -131,7 +131,11 @@ impl Member {
     fn node(&self, id: u64, replication: Replication, data: &Path) -> NodeBuilder {
         // Links can be cut only in a cluster named "dev".
         let cluster = if self.groups == HostedGroups::Eventual { "dev" } else { "bench" };
-        let node = Node::builder().id(id).data(data.join(id.to_string())).cluster(cluster);
+        let node = Node::builder()
+            .found_if_empty()
+            .id(id)
+            .data(data.join(id.to_string()))
+            .cluster(cluster);
         let mut node = replication.configure(node);
         if replication.protocol.is_byzantine() {
             node = node.keys(data.join("keys"));

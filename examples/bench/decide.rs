@@ -31,7 +31,11 @@ impl Cluster {
         fs::create_dir_all(&data)?;
         let mut cluster = Self { nodes: Vec::new(), data };
         for id in 1..=nodes {
-            let node = Node::builder().id(id).cluster("bench").decisions_protocol(protocol);
+            let node = Node::builder()
+                .found_if_empty()
+                .id(id)
+                .cluster("bench")
+                .decisions_protocol(protocol);
             let peer = |node: consensus_actors::NodeBuilder, peer| {
                 node.peer(peer, format!("127.0.0.1:{}", port + peer - 1))
             };

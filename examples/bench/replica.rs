@@ -47,7 +47,8 @@ impl Replica {
         let data = members.data(id);
         let runtime = actix_rt::System::new();
         let (node, client) = runtime.block_on(async {
-            let node = Node::builder().id(id).data(data).cluster("bench").lease(true);
+            let node =
+                Node::builder().found_if_empty().id(id).data(data).cluster("bench").lease(true);
             let node = setup.replication.configure(node).join(members.addresses()).listen(&address);
             let node = RunningNode(node.start()?);
             let client = node.host::<Map>("map").await?;

@@ -20,7 +20,12 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
     fs::create_dir_all(setup.data)?;
     for threads in [1, cores] {
         let data = tempfile::tempdir_in(setup.data)?;
-        let node = Node::builder().id(1).cluster("bench").data(data.path()).threads(threads as u64);
+        let node = Node::builder()
+            .found_if_empty()
+            .id(1)
+            .cluster("bench")
+            .data(data.path())
+            .threads(threads as u64);
         let node = RunningNode(setup.replication.configure(node).start()?);
         let host = async |group| {
             let clients = [node.host::<Map>(format!("map{group}")).await?];

@@ -130,6 +130,7 @@ async fn serve(options: Serve) -> Result {
 /// processes of the same service.
 fn start(options: &Serve, layout: Layout, member: Member) -> Result<Node> {
     let mut builder = Node::builder()
+        .found_if_empty()
         .environment()?
         .id(member.node.into())
         .cluster(member.service.name())

@@ -92,9 +92,16 @@ class Node:
 
     def start(self, **settings):
         self.settings.update(settings)
+        self.init()
         pipes = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         with open(self.home / "log", "a") as log:
             self.process = subprocess.Popen(self.command(), cwd=self.home, env=self.env, stderr=log, **pipes)
+
+    def init(self):
+        """Lets the node found a cluster, unless it joins one or has data."""
+        data = self.home / self.settings["data"]
+        if "join" not in self.settings and not (data / "identity.json").exists():
+            run(self.program, "init", "--data", data, code=None)
 
     def kill(self):
         if self.process and self.process.returncode is None:

@@ -18,7 +18,7 @@ use consensus_actors::{
     http::{Caller, HttpRequest, HttpResponse, server_sent_events, web},
     metrics,
     prelude::*,
-    saga::{Guard, Guarded, LockKeys, Outcome, Request, SagaCx, Sagas},
+    saga::{Guard, Guarded, LockKeys, Request, SagaCx, Sagas, StepOutcome},
 };
 
 #[consensus_actors::main]
@@ -234,22 +234,22 @@ impl Purchase {
     }
 
     #[step(undo = release, timeout = "2m")]
-    async fn reserve(&self, _cx: &SagaCx) -> Outcome<()> {
+    async fn reserve(&self, _cx: &SagaCx) -> StepOutcome<()> {
         while !Path::new(&self.gate).exists() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Outcome::Done(())
+        StepOutcome::Done(())
     }
 
-    async fn release(&self, _cx: &SagaCx) -> Outcome<()> {
-        Outcome::Done(())
+    async fn release(&self, _cx: &SagaCx) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(pivot, timeout = "3s", retry(max = 2, backoff = "10ms..20ms"))]
-    async fn charge(&self, cx: &SagaCx) -> Outcome<()> {
+    async fn charge(&self, cx: &SagaCx) -> StepOutcome<()> {
         match ShopClient::connect([&self.service], "shop").await {
             Ok(shop) => shop.charge(cx.request(), self.item.clone()).await.into(),
-            Err(error) => Outcome::unknown(error),
+            Err(error) => StepOutcome::unknown(error),
         }
     }
 }

@@ -14,7 +14,7 @@ use consensus_actors::{
     effects::Target,
     eventual::{AddWinsSet, Counter, LastWrite},
     prelude::*,
-    saga::{Guard, Guarded, Outcome, Request, SagaCx},
+    saga::{Guard, Guarded, Request, SagaCx, StepOutcome},
     transaction::{
         BranchInfo, Bytes, CommitProtocol, Participant, ParticipantFuture, TransactionId, Vote,
     },
@@ -212,17 +212,17 @@ struct Trip {
 #[saga(version = 1)]
 impl Trip {
     #[step(pivot, timeout = "2s", retry(backoff = "50ms..500ms"))]
-    async fn depart(&self, cx: &SagaCx) -> Outcome<()> {
+    async fn depart(&self, cx: &SagaCx) -> StepOutcome<()> {
         write_step(cx, format!("{}-out", self.name)).await
     }
 
     #[step(retriable, timeout = "2s", retry(backoff = "50ms..500ms"))]
-    async fn come_back(&self, cx: &SagaCx) -> Outcome<()> {
+    async fn come_back(&self, cx: &SagaCx) -> StepOutcome<()> {
         write_step(cx, format!("{}-back", self.name)).await
     }
 }
 
-async fn write_step(cx: &SagaCx, name: String) -> Outcome<()> {
+async fn write_step(cx: &SagaCx, name: String) -> StepOutcome<()> {
     DIARY.get().expect("it is hosted before the sagas").step(cx.request(), name).await.into()
 }
 

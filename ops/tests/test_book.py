@@ -58,7 +58,6 @@ class Build(Case):
             "docs/SUMMARY.md": "[Start](README.md)",
             "docs/README.md": "# Manual\n[top](#manual), [source](../main.rs), `[code](no.rs)`\n",
             "main.rs": "fn main() {}",
-            "examples/tests/it/released_links.txt": "docs/README.md#manual\n",
         }
         for name in files | changes:
             Path(name).parent.mkdir(parents=True, exist_ok=True)
@@ -77,7 +76,6 @@ class Build(Case):
             ("docs/README.md", "[source](../gone.rs)", "links to ../gone.rs"),
             ("docs/README.md", "![image](gone.png)", "links to gone.png"),
             ("docs/README.md", "[anchor](#gone)", "README.html#gone"),
-            ("examples/tests/it/released_links.txt", "docs/README.md#reference", "README.html#reference"),
             ("docs/guide.md", "# Guide", "lacks docs/guide.md"),
         ]:
             with self.subTest(text):

@@ -1,4 +1,4 @@
-"""The repository's own scripts: the runner of `make soak`, and the check of public items."""
+"""The runner of `make soak`."""
 
 import os
 import shutil
@@ -10,7 +10,7 @@ from cluster import OPS, Case, eventually, run
 JOBS = """
 from collections import namedtuple
 Job = namedtuple("Job", "name command")
-def release_jobs(target):
+def release_jobs():
     yield Job("update", "true")
 def all_jobs(first_seed, target):
     yield Job(f"first-{first_seed}", f"echo {first_seed} >>target/runs")
@@ -86,48 +86,3 @@ class Soak(Case):
         run(".ci/soak", "--release")
         first_seed, _, next_seed = self.runs()
         self.assertEqual(len({"0", first_seed, next_seed}), 3)
-
-
-class PublicItems(Case):
-    """The real check, on crates with one source file."""
-
-    def setUp(self):
-        shutil.copytree(OPS.parent / ".ci", ".ci")
-        Path(".ci/public-items.txt").write_text("")
-        self.internal = Path("consensus-core/src/internal.rs")
-        for hidden_module in (self.internal, Path("consensus-actors/src/exports/__private.rs")):
-            hidden_module.parent.mkdir(parents=True)
-            hidden_module.touch()
-        self.source = Path("consensus-core/src/queue.rs")
-
-    def test_a_new_item_must_be_hidden_or_recorded(self):
-        self.source.write_text("pub struct Queue<T>(T);\n\nimpl<T: Into<u8>> Queue<T> {\n    pub fn push() {}\n}\n")
-        self.assertIn("added: core Queue::push fn", run(".ci/check-public-items", code=1))
-        self.internal.write_text("pub use crate::{other::{A, B}, queue::Queue};")
-        run(".ci/check-public-items")
-        self.internal.write_text("pub use crate::other::Queue;")
-        run(".ci/check-public-items", code=1)
-        run(".ci/check-public-items", "--write")
-        run(".ci/check-public-items")
-        self.source.write_text("")
-        self.assertIn("removed: core Queue struct", run(".ci/check-public-items", code=1))
-
-    def test_other_kinds_of_items_count_too(self):
-        for definition, entry in {
-            "pub trait Sink {\n    fn flush();\n}\n": "Sink::flush fn",
-            "pub use std::{\n    fmt::Write,\n    vec::Vec as List,\n};\n": "List use",
-            "#[macro_export]\nmacro_rules! list {}\n": "list macro",
-        }.items():
-            self.source.write_text(definition)
-            self.assertIn(f"added: core {entry}", run(".ci/check-public-items", code=1))
-
-    def test_a_new_type_must_be_able_to_grow(self):
-        for definition in (
-            "pub enum Kind {\n    First,\n}\n",
-            "pub struct Limits {\n    pub bytes: u64,\n}\n",
-            "pub struct Count(pub u64);\n",
-        ):
-            self.source.write_text(definition)
-            self.assertIn("could never grow", run(".ci/check-public-items", "--write", code=1))
-            self.source.write_text("#[non_exhaustive]\n" + definition)
-            run(".ci/check-public-items", "--write")

@@ -33,6 +33,7 @@ use crate::{
 pub struct NodeBuilder {
     layers: Layers,
     refused: Option<Error>,
+    founds_if_empty: bool,
     // A builder that a panic has interrupted is dropped, so no broken state can be seen.
     surroundings: AssertUnwindSafe<Surroundings>,
 }
@@ -42,6 +43,7 @@ impl Clone for NodeBuilder {
         Self {
             layers: self.layers.clone(),
             refused: self.refused.clone(),
+            founds_if_empty: self.founds_if_empty,
             surroundings: AssertUnwindSafe(self.surroundings.clone()),
         }
     }
@@ -61,7 +63,7 @@ impl Default for NodeBuilder {
         layers.set_default(&DATA, PathBuf::from("data"));
         layers.set_default(&CLUSTER, "default".to_owned());
         let surroundings = AssertUnwindSafe(Surroundings::of_this_machine());
-        Self { layers, refused: None, surroundings }
+        Self { layers, refused: None, founds_if_empty: false, surroundings }
     }
 }
 
@@ -285,10 +287,21 @@ impl NodeBuilder {
         self.set(&SHUTDOWN_GRACE, grace)
     }
 
+    /// Lets the node found a new cluster if its data directory is empty, as the subcommand `init`
+    /// does.
+    ///
+    /// Call it in tests, or when an operator asks for a new cluster. A volume that is not mounted
+    /// looks empty too, so a program that always calls it can start without its data.
+    #[must_use]
+    pub fn found_if_empty(self) -> Self {
+        Self { founds_if_empty: true, ..self }
+    }
+
     /// Starts the node. It hosts no groups yet.
     ///
     /// # Errors
-    /// [`Code::Config`](crate::Code::Config) with the rule that a value breaks,
+    /// [`Code::Config`](crate::Code::Config) with the rule that a value breaks, or for an empty data
+    /// directory without [`found_if_empty`](Self::found_if_empty),
     /// [`Code::AddressInUse`](crate::Code::AddressInUse),
     /// [`Code::NotLoopback`](crate::Code::NotLoopback), and the errors of the data directory:
     /// [`Code::OtherCluster`](crate::Code::OtherCluster),
@@ -318,9 +331,11 @@ impl NodeBuilder {
     }
 
     pub(crate) fn validate(self) -> Result<Settings> {
-        match self.refused {
-            Some(error) => Err(error),
-            None => Settings::within(self.layers, &self.surroundings),
+        if let Some(error) = self.refused {
+            return Err(error);
         }
+        let mut settings = Settings::within(self.layers, &self.surroundings)?;
+        settings.founds_if_empty = self.founds_if_empty;
+        Ok(settings)
     }
 }

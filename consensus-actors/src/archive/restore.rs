@@ -286,8 +286,7 @@ struct SeedFiles<'a> {
 
 impl SeedFiles<'_> {
     fn append(&mut self, group: GroupId, parts: Vec<Part>) -> io::Result<()> {
-        let mode =
-            if self.writers.contains_key(&group) { Open::Write } else { Open::CreatePrivate };
+        let mode = if self.writers.contains_key(&group) { Open::Write } else { Open::Create };
         let writer = self.writers.entry(group).or_insert_with(|| Writer::new(Vec::new()));
         parts.iter().try_for_each(|part| writer.put(part))?;
         let path = self.seed.file_of(group);

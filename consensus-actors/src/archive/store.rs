@@ -33,7 +33,7 @@ impl Store for Directory {
         let folder = path.parent();
         folder.create_directory()?;
         let draft = folder.join(format!("{:016x}.part", self.platform.random()?));
-        let written = draft.open(Open::CreatePrivate).and_then(|file| {
+        let written = draft.open(Open::Create).and_then(|file| {
             file.write_at(0, content)?;
             file.sync()?;
             draft.rename_to(&path)

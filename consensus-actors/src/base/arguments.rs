@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use consensus_core::{Outcome, msgpack::read_value};
 use serde::{
     Deserializer,
     de::{
@@ -13,13 +12,8 @@ use serde::{
     },
     forward_to_deserialize_any,
 };
-use serde_json::Value;
 
-use crate::base::{
-    duration::IntoDuration,
-    error::{Code, Error, Result},
-    json::Json,
-};
+use crate::base::{duration::IntoDuration, error::Result};
 
 /// The name of an operation, and the key of the state that it is for, if the state is keyed.
 #[derive(Clone, Copy, Debug)]
@@ -135,15 +129,6 @@ impl<'de> SeqAccess<'de> for KeyThenVariant<'de> {
             (None, None) => Ok(None),
         }
     }
-}
-
-/// Turns an encoded reply into JSON.
-pub(crate) fn to_json(reply: &[u8]) -> Result<Value> {
-    let shown = read_value(reply);
-    shown.map(|Json(value)| value).map_err(|error| {
-        let message = format!("the reply cannot be shown as JSON: {error}; use a typed client");
-        Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)
-    })
 }
 
 /// An enum's variant by name, with its fields.
@@ -430,6 +415,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
+    use serde_json::Value;
 
     #[derive(Debug, PartialEq, Deserialize)]
     #[serde(rename_all = "snake_case")]

@@ -1,14 +1,68 @@
 //! Reads the JSON that users give, and converts replies from MessagePack to JSON for tools.
-//!
-//! JSON has fewer types. Map keys become strings. Bytes become lists of numbers, and so do 128-bit
-//! integers, which MessagePack writes as bytes. NaN and infinite floats become null.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, collections::BTreeMap, fmt};
 
-use serde::de::{
-    Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor,
+use consensus_core::{Outcome, msgpack};
+use serde::{
+    Serialize,
+    de::{Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor},
 };
-use serde_json::{Map, Value};
+use serde_json::{
+    Map, Value,
+    value::{RawValue, to_raw_value},
+};
+
+use super::error::{self, Code};
+
+/// Converts an encoded value to JSON. The result is text, since a [`Value`] has only 64 bits.
+pub type ToJson = fn(&[u8]) -> error::Result<Box<RawValue>>;
+
+/// Converts a value through its type. Only that tells a `u128` from a UUID or from 16 bytes.
+///
+/// # Errors
+/// Those of [`untyped`].
+pub fn typed<T: Serialize + DeserializeOwned>(encoded: &[u8]) -> error::Result<Box<RawValue>> {
+    let value = msgpack::read_value::<T>(encoded).ok();
+    // serde_json refuses a map whose keys are tuples or structs.
+    let converted = value.and_then(|value| to_raw_value(&value).ok());
+    converted.map_or_else(|| untyped(encoded), Ok)
+}
+
+/// Converts a value whose type is not known, as [`to_value`] does.
+///
+/// # Errors
+/// [`Code::Undecodable`].
+pub fn untyped(encoded: &[u8]) -> error::Result<Box<RawValue>> {
+    Ok(to_raw_value(&to_value(encoded)?).expect("a value is JSON"))
+}
+
+/// Converts a value whose type is not known. Map keys become strings. Bytes become lists of
+/// numbers, and so do 128-bit integers, which MessagePack writes as bytes.
+pub(crate) fn to_value(encoded: &[u8]) -> error::Result<Value> {
+    msgpack::read_value(encoded).map(|Json(value)| value).map_err(|error| {
+        let message = format!("the reply cannot be shown as JSON: {error}; use a typed client");
+        error::Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)
+    })
+}
+
+/// Reads JSON that a node has written. An integer beyond 64 bits becomes a text, so that it keeps
+/// its digits.
+pub(crate) fn read_exactly(json: &str) -> serde_json::Result<Value> {
+    let json = json.trim();
+    let read_item = |item: &RawValue| read_exactly(item.get());
+    match json.as_bytes() {
+        [b'[', ..] => serde_json::from_str::<Vec<_>>(json)?.into_iter().map(read_item).collect(),
+        [b'{', ..] => {
+            let fields = serde_json::from_str::<BTreeMap<String, _>>(json)?;
+            fields.into_iter().map(|(name, item)| Ok((name, read_item(item)?))).collect()
+        }
+        _ => {
+            let value: Value = serde_json::from_str(json)?;
+            let is_rounded_integer = value.is_f64() && !json.contains(['.', 'e', 'E']);
+            Ok(if is_rounded_integer { json.into() } else { value })
+        }
+    }
+}
 
 /// Reads JSON from a user. It may have a byte order mark, but no name twice in one object.
 pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
@@ -186,9 +240,6 @@ impl<'de> Visitor<'de> for JsonVisitor {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use serde::Serialize;
     use serde_json::json;
 
     use super::*;
@@ -220,6 +271,16 @@ mod tests {
         assert_eq!(convert(&BTreeMap::from([((1, true), ())])), json!({"[1,true]": null}));
         assert_eq!(convert(&(u64::MAX, 'x', "y")), json!([u64::MAX, "x", "y"]));
         assert_eq!(convert(&Err::<(), _>("no")), json!({"Err": "no"}));
-        assert!(convert(&u128::MAX).is_array());
+    }
+
+    // Goal: values that MessagePack writes as bytes keep their meaning, up to the command line.
+    #[test]
+    fn large_integers_keep_their_digits() {
+        type Reply = (u128, i128, std::net::Ipv4Addr, f64);
+        let reply: Reply = (u128::MAX, -5, [10, 0, 0, 1].into(), 0.5);
+        let json = typed::<Reply>(&rmp_serde::to_vec_named(&reply).unwrap()).unwrap();
+        assert_eq!(json.get(), format!(r#"[{},-5,"10.0.0.1",0.5]"#, u128::MAX));
+        let expected = json!([u128::MAX.to_string(), -5, "10.0.0.1", 0.5]);
+        assert_eq!(read_exactly(json.get()).unwrap(), expected);
     }
 }

@@ -1,14 +1,19 @@
 //! The values from all sources (layers), and the choice of the effective one.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, iter::once, sync::Arc};
 
 use super::{
+    environment::to_variable_case,
     key::{Key, Setting},
     kind::{Kind, Typed, Value, toml_string},
     setting_name::{AppliesTo, SettingName, Spelling},
+    sharding::family_or_own_name,
     table::{ID, PEERS, TABLE},
 };
-use crate::base::error::{Code, Error, Result};
+use crate::base::{
+    error::{Code, Error, Result},
+    suggest::nearest,
+};
 
 /// The source of a value. The variants are in the order of precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -325,6 +330,31 @@ impl Layers {
             }
         }
         others
+    }
+
+    /// Returns an unknown group whose name is close to that of a `hosted` one for which the operator
+    /// has set nothing. Also returns where it is named, and the name that was probably meant.
+    pub(crate) fn misspelled_group(&self, hosted: &[&str]) -> Option<(String, Origin, String)> {
+        let is_configured = |group: &str| {
+            let is_of_program =
+                |origin: &Origin| matches!(origin, Origin::Code | Origin::Attribute);
+            let mut of_operator = self.values.iter().filter(|given| !is_of_program(&given.origin));
+            of_operator.any(|given| {
+                let applies_to = &given.name.applies_to;
+                !applies_to.group_name().is_empty()
+                    && applies_to.specificity(None, Some(group)).is_some()
+            })
+        };
+        let unconfigured = hosted.iter().filter(|group| !is_configured(group));
+        let candidates = Vec::from_iter(unconfigured.map(|group| family_or_own_name(group)));
+        self.unknown_groups(hosted).into_iter().find_map(|(name, origin)| {
+            // A variable has the name in capitals.
+            let typed = to_variable_case(&name);
+            let is_close =
+                |group: &&&str| nearest(&typed, once(&*to_variable_case(group))).is_some();
+            let meant = candidates.iter().find(is_close)?;
+            Some((name, origin, (*meant).to_owned()))
+        })
     }
 
     /// Returns the ids of nodes that have settings of their own.

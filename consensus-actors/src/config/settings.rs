@@ -43,6 +43,8 @@ pub(crate) struct Settings {
     pub(crate) public_http: Option<SocketAddr>,
     pub(crate) data: PathBuf,
     pub(crate) cluster: String,
+    /// Whether an empty data directory founds a cluster without the mark of `init`.
+    pub(crate) founds_if_empty: bool,
     layers: Arc<Layers>,
 }
 
@@ -117,6 +119,7 @@ impl Settings {
             public_http,
             data,
             cluster: require(&layers, &CLUSTER, selector)?.value,
+            founds_if_empty: layers.is_dev,
             layers: Arc::new(layers),
         };
         settings.check_exposure(listen)?;
@@ -204,6 +207,11 @@ impl Settings {
     /// source that names each.
     pub(crate) fn unknown_groups(&self, known: &[&str]) -> Vec<(String, Origin)> {
         self.layers.unknown_groups(known)
+    }
+
+    /// See [`Layers::misspelled_group`].
+    pub(crate) fn misspelled_group(&self, hosted: &[&str]) -> Option<(String, Origin, String)> {
+        self.layers.misspelled_group(hosted)
     }
 
     /// Adds the settings that the program's code makes for a group.

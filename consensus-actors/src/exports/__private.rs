@@ -42,6 +42,11 @@ pub use crate::{
     },
 };
 
+/// Converts replies to JSON.
+pub mod json {
+    pub use crate::base::json::{ToJson, typed, untyped};
+}
+
 /// What `#[simulate(service = ..)]` uses.
 #[cfg(feature = "simulation")]
 pub mod service {

@@ -40,9 +40,6 @@
 pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
 
 pub use super::eventual::Delete;
-// The former paths of these types.
-#[doc(no_inline)]
-pub use super::scan::{Page, Scan};
 pub use crate::{
     group::streams::cursor::Cursor,
     node::extensions::{singletons::FencingToken, sinks::Message},

@@ -22,7 +22,7 @@ use consensus_core::{
     snapshot::Saved,
     transaction::Unfinished,
 };
-use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::sync::{broadcast, oneshot};
 
 use super::{
@@ -32,8 +32,8 @@ use super::{
 use crate::{
     answers::{EffectReport, KeyReport},
     base::{
-        arguments,
         error::{Code, Error, Result},
+        json::{self, ToJson},
         suggest::listed,
     },
     config::protocols::Protocol,
@@ -59,7 +59,7 @@ use crate::{
 
 /// The reply of a group as JSON, and the token of the state that it comes from.
 pub(crate) struct Replied {
-    pub(crate) reply: Value,
+    pub(crate) reply: Box<RawValue>,
     pub(crate) token: Option<CommitToken>,
     pub(crate) session: Option<Arc<SessionToken>>,
     /// The place in the events at which a query was answered.
@@ -89,6 +89,9 @@ pub(crate) struct HostedType {
     pub(crate) event_type: Option<crate::schema::EventType>,
     pub(crate) indexes: &'static [crate::schema::IndexType],
     pub(crate) trusted_field: Option<&'static str>,
+    /// An addition with the compiler flags of the user's code; `None` for the framework's states.
+    pub(crate) overflow: Option<fn(u8) -> u8>,
+    pub(crate) reply_to_json: fn(&str) -> ToJson,
     pub(crate) digest: fn(&dyn AnyState) -> Option<StateDigest>,
     /// Reads one encoded state of this form, and returns it as JSON.
     pub(crate) state_to_json: StateToJson,
@@ -194,15 +197,16 @@ pub(crate) struct Group {
 }
 
 /// Sends a call, and returns its reply as JSON.
-fn answer(call: Call<Bytes>, deadline: Option<Duration>) -> Answer {
-    answer_as(call, deadline, false)
-}
-
-fn answer_as(call: Call<Bytes>, deadline: Option<Duration>, may_batch: bool) -> Answer {
+fn answer(
+    call: Call<Bytes>,
+    deadline: Option<Duration>,
+    may_batch: bool,
+    to_json: ToJson,
+) -> Answer {
     let call = call.with_deadline(deadline);
     Box::pin(async move {
         let call::Answer { reply, token, session } = call.answer_as(may_batch).await?;
-        Ok(Replied { reply: arguments::to_json(&reply)?, token, session, cursor: None })
+        Ok(Replied { reply: to_json(&reply)?, token, session, cursor: None })
     })
 }
 
@@ -243,8 +247,9 @@ impl Group {
         key: Option<&str>,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
+        let to_json = (self.kind.reply_to_json)(call.name);
         let (call, may_batch) = self.command_call(call, key)?;
-        Ok(answer_as(call, deadline, may_batch))
+        Ok(answer(call, deadline, may_batch, to_json))
     }
 
     /// Checks and encodes a command. Also returns whether it may share an entry of the log.
@@ -280,6 +285,7 @@ impl Group {
         reading: Option<ReadConsistency>,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
+        let to_json = (self.kind.reply_to_json)(call.name);
         let options = call.eventual.clone();
         let call = self
             .query_call(call)?
@@ -295,14 +301,14 @@ impl Group {
                 let call = call.with_deadline(deadline);
                 let (answer, cursor) = with_cursor(call).await?;
                 Ok(Replied {
-                    reply: arguments::to_json(&answer.reply)?,
+                    reply: to_json(&answer.reply)?,
                     token: answer.token,
                     session: None,
                     cursor: Some(cursor),
                 })
             })
         } else {
-            answer(call, deadline)
+            answer(call, deadline, false, to_json)
         };
         // Queries change nothing, so a failed one has certainly not been applied.
         Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
@@ -322,7 +328,7 @@ impl Group {
         let delete = Call::new(sink, Ok(Ask::Command(Bytes::new()))).with_eventual(|eventual| {
             *eventual = EventualOptions { is_delete: true, ..call.eventual }
         });
-        Ok(answer(key.into_iter().fold(delete, Call::key), deadline))
+        Ok(answer(key.into_iter().fold(delete, Call::key), deadline, false, json::untyped))
     }
 
     /// Returns the replica of the data, if the group is an eventual one. The group's status is then
@@ -396,7 +402,7 @@ impl Group {
 
     /// Sends an operator's request to the group's protocol.
     pub(crate) fn admin(&self, admin: Admin, deadline: Option<Duration>) -> Answer {
-        answer(self.log.start(Ask::Admin(admin)), deadline)
+        answer(self.log.start(Ask::Admin(admin)), deadline, false, json::untyped)
     }
 
     /// Hands over leadership before the node ends. Returns whether nothing is left to do.
@@ -479,7 +485,8 @@ impl Group {
         // The command has a key, since a group that has stopped opens no session.
         let key = format!("pass over {index}").into_bytes().into();
         let command = GroupCommand::PassOver { index }.encoded().into();
-        let answer = answer(self.log.start(Ask::Keyed { key, command }), deadline);
+        let answer =
+            answer(self.log.start(Ask::Keyed { key, command }), deadline, false, json::untyped);
         let name = self.name.clone();
         Box::pin(async move {
             answer.await.map_err(|error| match error.code() {

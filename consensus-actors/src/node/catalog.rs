@@ -184,17 +184,29 @@ impl Catalog {
         Ok(())
     }
 
-    /// Warns about settings for groups that are not hosted here. A name may be misspelled, or the
-    /// group may be on another node.
-    pub(super) fn warn_of_unhosted(&self, settings: &NodeSettings) {
+    /// Describes the settings for groups that are not hosted here. Two releases of a program often
+    /// share one file, so such a group may be hosted by the other one.
+    pub(super) fn unused_settings(&self, settings: &NodeSettings) -> Vec<String> {
         let groups = self.groups.all();
-        let known: Vec<&str> = groups.keys().map(String::as_str).collect();
-        for (name, origin) in settings.lock().unknown_groups(&known) {
-            let meant = crate::base::suggest::did_you_mean(&name, known.iter().copied());
-            tracing::warn!(
-                node = %self.id, "{origin}: this node hosts no group {name:?}{meant}; its settings \
-                 have no effect here"
-            );
-        }
+        let hosted = Vec::from_iter(groups.keys().map(String::as_str));
+        let unused = settings.lock().unknown_groups(&hosted).into_iter();
+        unused
+            .map(|(name, origin)| format!("{origin}: this node hosts no group {name:?}"))
+            .collect()
+    }
+
+    /// Refuses settings whose name is close to that of a hosted group that has none. That group
+    /// would serve with defaults.
+    pub(super) fn check_spelling(&self, settings: &NodeSettings) -> Result {
+        let groups = self.groups.all();
+        let hosted = Vec::from_iter(groups.keys().map(String::as_str));
+        let Some((name, origin, meant)) = settings.lock().misspelled_group(&hosted) else {
+            return Ok(());
+        };
+        let message = format!(
+            "{origin}: this node hosts no group {name:?}; did you mean {meant:?}? If both names are \
+             right, give {meant:?} a setting of its own too"
+        );
+        Err(Error::new(Code::Config, message))
     }
 }

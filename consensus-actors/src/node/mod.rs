@@ -229,6 +229,7 @@ impl Node {
             return Err(Error::new(Code::Config, message));
         }
         self.shared.catalog.check_workflows()?;
+        self.shared.catalog.check_spelling(&self.shared.settings)?;
         self.shared.finish_hosting();
         lifecycle::parent::allow_restart();
         if self.shared.http.is_some() {
@@ -286,7 +287,9 @@ impl Shared {
     /// Records that the program has hosted all its groups.
     pub(crate) fn finish_hosting(&self) {
         self.catalog.set_complete();
-        self.catalog.warn_of_unhosted(&self.settings);
+        for unused in self.catalog.unused_settings(&self.settings) {
+            tracing::warn!(node = %self.id, "{unused}; its settings have no effect here");
+        }
     }
 
     /// Returns the state of the directory group, once this node's replica has caught up.

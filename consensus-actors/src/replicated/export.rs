@@ -14,8 +14,8 @@ use serde_json::Value;
 use super::scan::{Page, ScanPlan, blame_release, check_limit};
 use crate::{
     base::{
-        arguments::to_json,
         error::{Code, Error, Result},
+        json::to_value,
     },
     group::{
         calls::{call::Call, pending_call::CallSink},
@@ -35,7 +35,7 @@ pub(super) fn state_to_json<S: StateMachine>(
     // JSON has no maps whose keys are tuples or structs. Such a state is converted as a reply is.
     let mut encoded = Vec::new();
     state.write_to(&mut encoded, Nils::Ignored).map_err(|error| error.to_string())?;
-    to_json(&encoded).map(|json| json.to_string()).map_err(|error| error.message().to_owned())
+    to_value(&encoded).map(|json| json.to_string()).map_err(|error| error.message().to_owned())
 }
 
 pub(super) fn refuse(_: u32, _: &mut dyn Read) -> Result<String, String> {

@@ -80,6 +80,7 @@ where
     const EVENT_TYPE: Option<crate::schema::EventType> = S::EVENT_TYPE;
     const INDEX_TYPES: &'static [crate::schema::IndexType] = S::INDEX_TYPES;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
+    const INCREMENT: fn(u8) -> u8 = S::INCREMENT;
     const TOOL_ADAPTER: Option<crate::group::hosted::ToolAdapter> = S::TOOL_ADAPTER;
     const STATE_TO_JSON: crate::group::hosted::StateToJson = S::STATE_TO_JSON;
 
@@ -87,6 +88,10 @@ where
         self.states().iter().try_fold(S::default().state_digest()?, |all, (key, state)| {
             Some(all.with(key, state.state_digest()?))
         })
+    }
+
+    fn reply_to_json(operation: &str) -> crate::base::json::ToJson {
+        S::reply_to_json(operation)
     }
 
     fn add_reply_schemas(schemas: &mut Schemas) {

@@ -23,6 +23,7 @@ use consensus_core::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
+    base::json::{self, ToJson},
     config::protocols::Protocol,
     group::{
         hosted::{HostedType, StateToJson, ToolAdapter},
@@ -85,6 +86,11 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const TRUSTED_FIELD: Option<&'static str> = None;
 
+    /// Adds 1, as the crate of the state does. The default has the flags of this crate, which Cargo
+    /// compiles with the same profile.
+    #[doc(hidden)]
+    const INCREMENT: fn(u8) -> u8 = |number| number + 1;
+
     /// Whether the state has the logs of sagas.
     #[doc(hidden)]
     const KEEPS_SAGAS: bool = false;
@@ -103,6 +109,13 @@ pub trait Replicated: StateMachine {
     /// `StateDigest::of(self)`, or [`StateDigest::without`] the fields that may differ.
     fn state_digest(&self) -> Option<StateDigest> {
         None
+    }
+
+    /// Returns what converts the reply of the command or query with this name.
+    #[doc(hidden)]
+    fn reply_to_json(operation: &str) -> ToJson {
+        let _ = operation;
+        json::untyped
     }
 
     /// Describes the types of the replies.
@@ -145,6 +158,8 @@ impl HostedType {
                 event_type: S::EVENT_TYPE,
                 indexes: S::INDEX_TYPES,
                 trusted_field: S::TRUSTED_FIELD,
+                overflow: if S::KEEPS_SAGAS { None } else { Some(S::INCREMENT) },
+                reply_to_json: S::reply_to_json,
                 digest: |state| state.typed::<S>().state_digest(),
                 state_to_json: if S::KEEPS_SAGAS { export::refuse } else { S::STATE_TO_JSON },
                 schema: schema::state_schema::<S>,
@@ -163,6 +178,7 @@ impl HostedType {
         &const {
             assert!(S::INTERFACE.commands.is_empty() && S::INTERFACE.queries.is_empty());
             Self {
+                overflow: None,
                 digest: |_| None,
                 state_to_json: export::refuse,
                 schema: || unreachable!("a schema is only reported with a digest"),

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     answers::{SagaDetails, SagaRecord, SagaRow, SagaStep, StepRequest},
     base::{
-        arguments::to_json,
         error::{Code, Error, Result},
+        json::to_value,
     },
 };
 
@@ -152,5 +152,5 @@ pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> SagaRecord {
 
 /// Returns an encoded value as JSON; `null` if it cannot be decoded.
 pub(super) fn value(bytes: &Bytes) -> Value {
-    to_json(bytes).unwrap_or(Value::Null)
+    to_value(bytes).unwrap_or(Value::Null)
 }

@@ -9,10 +9,6 @@ const KEYS_MAX: usize = 16;
 /// The maximum length of a key.
 const KEY_BYTES_MAX: usize = 256;
 
-/// The former name of [`LockKeys`].
-#[deprecated(note = "renamed to `LockKeys`")]
-pub type Holds = LockKeys;
-
 /// The keys that a saga holds from its beginning until it has ended in any way. During this time,
 /// no other saga of the same group that names one of these keys is under way. This is a semantic
 /// lock: it hides the intermediate state of a saga only from sagas that name the same keys.

@@ -138,13 +138,7 @@ pub use handle::{Run, Sagas};
 pub use hosting::HostingSagas;
 pub use http::FromSaga;
 pub use listed::{Listed, Saga};
-#[allow(deprecated, reason = "the former name")]
-pub use lock_keys::Holds;
 pub use lock_keys::LockKeys;
 pub use outcome::{PAYLOAD_BYTES_MAX, StepOutcome, Undo};
 pub use testing::{Broken, RUNS_MAX, Report, SagaTest, Trial};
 pub use tree::{Now, Shown, ShownStep, Stands};
-
-// The former name. A type alias would not allow `use Outcome::*`.
-#[doc(no_inline)]
-pub use self::StepOutcome as Outcome;

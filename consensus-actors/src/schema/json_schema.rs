@@ -14,6 +14,7 @@ use super::{
 #[derive(Default)]
 pub struct Schemas {
     traces: TypeTraces,
+    suffix: &'static str,
     names: SortedMap<Id, String>,
     /// The named types, which other schemas refer to.
     pub(crate) components: Map<String, Value>,
@@ -22,10 +23,10 @@ pub struct Schemas {
 }
 
 impl Schemas {
-    /// Creates the schemas of arguments. They are read from JSON, whereas replies are converted
-    /// from MessagePack, so one type may have two forms.
-    pub(crate) fn of_arguments() -> Self {
-        let mut schemas = Self::default();
+    /// Creates schemas whose named types end with `suffix`. Arguments and replies have their own,
+    /// since a field that callers may leave out is still part of each reply.
+    pub(crate) fn new(suffix: &'static str) -> Self {
+        let mut schemas = Self { suffix, ..Self::default() };
         schemas.traces.is_human_readable = true;
         schemas
     }
@@ -43,7 +44,7 @@ impl Schemas {
 
     /// Returns the schema of events.
     pub(crate) fn of_events(&mut self, events: super::EventType) -> Value {
-        let format = (events.0)(&mut self.traces);
+        let format = (events.trace)(&mut self.traces);
         self.schema(&format)
     }
 
@@ -80,7 +81,7 @@ impl Schemas {
     fn schema(&mut self, format: &Format) -> Value {
         match format {
             Format::Unknown | Format::Untraced => json!({}),
-            Format::Plain(name) => self.plain(name),
+            Format::Plain(name) => Self::plain(name),
             Format::Option(of) => json!({ "anyOf": [self.schema(of), { "type": "null" }] }),
             Format::List(of) => json!({ "type": "array", "items": self.schema(of) }),
             Format::Map(_, of) => {
@@ -97,15 +98,15 @@ impl Schemas {
         }
     }
 
-    fn plain(&self, name: &str) -> Value {
-        match (name, self.traces.is_human_readable) {
-            ("nothing", _) => json!({ "type": "null" }),
-            ("bool", _) => json!({ "type": "boolean" }),
-            ("text" | "char", _) => json!({ "type": "string" }),
-            ("f32" | "f64", _) => json!({ "type": "number" }),
-            ("bytes", _) | ("i128" | "u128", false) => {
-                json!({ "type": "array", "items": { "type": "integer" } })
-            }
+    fn plain(name: &str) -> Value {
+        match name {
+            "nothing" => json!({ "type": "null" }),
+            "bool" => json!({ "type": "boolean" }),
+            "text" | "char" => json!({ "type": "string" }),
+            "f32" | "f64" => json!({ "type": "number" }),
+            "bytes" => json!({ "type": "array", "items": { "type": "integer" } }),
+            "u128" => json!({ "type": "integer", "minimum": 0 }),
+            "i128" => json!({ "type": "integer" }),
             _ if name.starts_with('u') => {
                 json!({ "type": "integer", "format": "int64", "minimum": 0 })
             }
@@ -120,7 +121,7 @@ impl Schemas {
         }
         let plain =
             id.to_string().replace(|character: char| !character.is_ascii_alphanumeric(), "");
-        let suffix = if self.traces.is_human_readable { "Input" } else { "Output" };
+        let suffix = self.suffix;
         let numbers =
             std::iter::once(String::new()).chain((2_u64..).map(|number| number.to_string()));
         let mut names = numbers.map(|number| format!("{plain}{number}{suffix}"));

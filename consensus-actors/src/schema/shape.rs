@@ -14,6 +14,7 @@ use super::{
     tracer::trace,
     type_traces::TypeTraces,
 };
+use crate::base::json::{self, ToJson};
 
 /// What a line is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,12 +56,15 @@ pub(super) const SINCE: &str = "since ";
 
 /// The type of a state's events.
 #[derive(Clone, Copy)]
-pub struct EventType(pub(super) fn(&mut TypeTraces) -> Format);
+pub struct EventType {
+    pub(super) trace: fn(&mut TypeTraces) -> Format,
+    pub(crate) to_json: ToJson,
+}
 
 impl EventType {
     /// Describes `T`.
-    pub const fn of<T: serde::de::DeserializeOwned>() -> Self {
-        Self(trace::<T>)
+    pub const fn of<T: serde::Serialize + serde::de::DeserializeOwned>() -> Self {
+        Self { trace: trace::<T>, to_json: json::typed::<T> }
     }
 }
 
@@ -164,7 +168,7 @@ impl Shape {
         events: Option<EventType>,
         options: consensus_core::effects::Options,
     ) {
-        if let Some(EventType(trace)) = events {
+        if let Some(EventType { trace, .. }) = events {
             let format = trace(&mut self.traces);
             let text = self.text(&format);
             self.lines.insert(Key::Events, text);

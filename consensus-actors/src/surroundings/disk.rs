@@ -67,10 +67,9 @@ pub enum Open {
     Read,
     /// The file exists, and is read and written.
     Write,
-    /// The file is created, or emptied if it exists. It is read and written.
+    /// The file is created, or emptied if it exists. It is read and written. Other users of the
+    /// machine must not be able to read it.
     Create,
-    /// As [`Open::Create`], for a file that other users of the machine must not read.
-    CreatePrivate,
 }
 
 /// An open file of a [`Disk`].

@@ -14,7 +14,7 @@ mod memory;
 pub(crate) mod network;
 mod platform;
 mod runners;
-mod system_disk;
+pub(crate) mod system_disk;
 mod tcp;
 mod thread;
 mod workers;

@@ -1,9 +1,9 @@
 //! The file system of this machine.
 
 use std::{
-    fs::{self, OpenOptions, TryLockError},
+    fs::{self, DirBuilder, OpenOptions, Permissions, TryLockError},
     io,
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt},
     path::Path,
 };
 
@@ -11,7 +11,10 @@ use super::disk::{Disk, File, Kind, Lock, Open};
 use crate::base::descriptors;
 
 /// The permissions of a file that only its owner may read and write.
-const OWNER_ONLY: u32 = 0o600;
+pub(crate) const PRIVATE_FILE: u32 = 0o600;
+
+/// The permissions of a directory that only its owner may use.
+const PRIVATE_DIRECTORY: u32 = 0o700;
 
 /// The file system of this machine, which is the default [`Disk`].
 ///
@@ -37,7 +40,7 @@ impl Disk for SystemDisk {
     }
 
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
-        fs::create_dir(directory)
+        DirBuilder::new().mode(PRIVATE_DIRECTORY).create(directory)
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
@@ -49,9 +52,8 @@ impl Disk for SystemDisk {
         match mode {
             Open::Read => options.read(true),
             Open::Write => options.read(true).write(true),
-            Open::Create => options.read(true).write(true).create(true).truncate(true),
-            Open::CreatePrivate => {
-                options.read(true).write(true).create(true).truncate(true).mode(OWNER_ONLY)
+            Open::Create => {
+                options.read(true).write(true).create(true).truncate(true).mode(PRIVATE_FILE)
             }
         };
         let file = descriptors::open(|| options.open(path))?;
@@ -70,6 +72,16 @@ impl Disk for SystemDisk {
             fs::remove_file(path)
         }
     }
+}
+
+/// Takes away the access of other users to a file or directory.
+pub(crate) fn make_private(path: &Path) -> io::Result<()> {
+    let mode = fs::metadata(path)?.permissions().mode();
+    let of_others = mode & 0o077;
+    if of_others == 0 {
+        return Ok(());
+    }
+    fs::set_permissions(path, Permissions::from_mode(mode - of_others))
 }
 
 struct SystemFile(fs::File);

@@ -59,7 +59,11 @@ fn unpack(packed: &str, directory: &Path) {
 async fn open(protocol: Protocol, packed: &str) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     unpack(packed, directory.path());
-    let builder = Node::builder().cluster("released").protocol(protocol).data(directory.path());
+    let builder = Node::builder()
+        .found_if_empty()
+        .cluster("released")
+        .protocol(protocol)
+        .data(directory.path());
     let surroundings =
         Surroundings { clocks: Arc::new(HourOfWriting), ..Surroundings::of_this_machine() };
     let node = builder.within(surroundings).start().expect("the node starts");

@@ -317,7 +317,9 @@ pub(super) fn of_begin(error: Error) -> Error {
 pub(super) fn describe(answer: &Answer, positions: &[usize]) -> Error {
     let call = |at: u32| positions.get(at as usize).copied().unwrap_or_default();
     match answer {
-        Answer::Refused { call: at, reply } => Error::refused(call(*at), reply.clone()),
+        Answer::Refused { call: at, reply } => {
+            Error::refused(call(*at), reply.clone(), crate::base::json::untyped)
+        }
         Answer::Failed { call: at, rejection } => Error::of_failed_call(call(*at), *rejection),
         Answer::Full => {
             let message = "the group has too many unfinished transactions; see `tx list`";

@@ -74,7 +74,6 @@ pub(crate) mod tools;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use self::state::{RunAnswer, RunCommand, RunQuery};
 pub use self::{
     attempt::StepCx,
@@ -91,3 +90,5 @@ pub use self::{
 pub use crate::saga::StepOutcome;
 #[cfg(feature = "simulation")]
 pub(crate) use executor::find_mismatch;
+#[doc(hidden)]
+pub(crate) use state::OUTPUT;

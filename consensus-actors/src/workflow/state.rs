@@ -22,6 +22,7 @@ use super::{
     view::{Description, Status, Summary},
 };
 use crate::{
+    base::json,
     group::hosted::ToolAdapter,
     replicated::{KeyedState, Replicated},
     schema::{IndexType, ValuePart},
@@ -195,6 +196,10 @@ impl<W: Workflow> Replicated for Run<W> {
         },
     ];
 
+    fn reply_to_json(operation: &str) -> json::ToJson {
+        if operation == OUTPUT { json::typed::<W::Output> } else { json::untyped }
+    }
+
     fn state_digest(&self) -> Option<StateDigest> {
         StateDigest::of(self)
     }
@@ -237,3 +242,6 @@ impl<W: Workflow> RunCx for Cx<Run<W>> {
         self.delete();
     }
 }
+
+/// Stands for the output of a run where replies are named by their operations.
+pub(crate) const OUTPUT: &str = "#output";

@@ -10,7 +10,7 @@ use super::{
     history::{Ending, Entry, Finish, Kind, Operation, Outcome, Stage, Task},
     record::Record,
 };
-use crate::base::arguments::to_json;
+use crate::base::json::to_value;
 
 /// A description shows values up to this total, so that it fits into a reply.
 const SHOWN_BYTES_MAX: usize = 512 << 10;
@@ -251,7 +251,7 @@ struct Budget {
 impl Budget {
     fn show(&mut self, encoded: &[u8]) -> Value {
         if let Some(bytes_left) = self.bytes_left.checked_sub(encoded.len())
-            && let Ok(value) = to_json(encoded)
+            && let Ok(value) = to_value(encoded)
         {
             self.bytes_left = bytes_left;
             return value;

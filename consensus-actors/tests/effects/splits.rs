@@ -54,6 +54,7 @@ async fn check(sharding: &str, is_remote: bool) {
     let file = data.path().join("settings.toml");
     std::fs::write(&file, format!("sharding = {sharding:?}")).unwrap();
     let nodes = [Node::builder()
+        .found_if_empty()
         .file(file)
         .unwrap()
         .id(1)

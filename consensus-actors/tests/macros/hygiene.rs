@@ -35,8 +35,8 @@ mod hostile {
     #[saga(crate = "::consensus_actors", deadline = "1m")]
     impl OddSaga {
         #[step(undo = undo, retry(max = 2, backoff = "1ms..2ms"))]
-        async fn act(&self) -> ::consensus_actors::saga::Outcome<u8> {
-            ::consensus_actors::saga::Outcome::Done(1)
+        async fn act(&self) -> ::consensus_actors::saga::StepOutcome<u8> {
+            ::consensus_actors::saga::StepOutcome::Done(1)
         }
 
         async fn undo(&self, act: ::core::option::Option<&u8>) -> ::consensus_actors::saga::Undo {
@@ -45,9 +45,9 @@ mod hostile {
         }
 
         #[step(pivot)]
-        async fn graph(&self, act: &u8) -> ::consensus_actors::saga::Outcome<()> {
+        async fn graph(&self, act: &u8) -> ::consensus_actors::saga::StepOutcome<()> {
             let _ = act;
-            ::consensus_actors::saga::Outcome::Done(())
+            ::consensus_actors::saga::StepOutcome::Done(())
         }
     }
 

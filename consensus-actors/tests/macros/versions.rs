@@ -184,8 +184,10 @@ struct Grown {
     alias: u32,
     #[serde(default, rename(serialize = "a", deserialize = "b"))]
     asymmetric: u32,
+    #[replica(trust = "the test needs a field that is not stored")]
     #[serde(skip)]
     skipped: u32,
+    #[replica(trust = "the test needs a field that is not stored")]
     #[serde(default, skip_deserializing)]
     written: u32,
     needed: u32,

@@ -6,7 +6,7 @@ use actix_web::{App, HttpServer, web};
 use consensus_actors::{
     MemoryCluster,
     prelude::*,
-    saga::{Outcome, Saga, SagaCx, Undo, http::Once},
+    saga::{Saga, SagaCx, StepOutcome, Undo, http::Once},
 };
 
 use crate::once::hotel::{Hotel, routes};
@@ -28,10 +28,14 @@ struct Travel {
 #[saga(version = 1)]
 impl Travel {
     #[step(undo = cancel, retry(max = 50, backoff = "5ms..50ms"))]
-    async fn book(&self, cx: &SagaCx) -> Outcome<Room> {
+    async fn book(&self, cx: &SagaCx) -> StepOutcome<Room> {
         let (status, body) = called(cx, format!("book/{}", self.room)).await;
         // The reply to every first attempt is lost.
-        if cx.attempt() == 1 { Outcome::Unknown } else { Outcome::from_response(status, &body) }
+        if cx.attempt() == 1 {
+            StepOutcome::Unknown
+        } else {
+            StepOutcome::from_response(status, &body)
+        }
     }
 
     async fn cancel(&self, cx: &SagaCx) -> Undo {
@@ -39,15 +43,15 @@ impl Travel {
         if cx.attempt() == 1 {
             return Undo::Unknown;
         }
-        Outcome::<()>::from_response(status, &body).into()
+        StepOutcome::<()>::from_response(status, &body).into()
     }
 
     #[step(pivot)]
-    async fn confirm(&self, _: &SagaCx, book: &Room) -> Outcome<String> {
+    async fn confirm(&self, _: &SagaCx, book: &Room) -> StepOutcome<String> {
         if self.confirmed {
-            Outcome::Done(book.0.clone())
+            StepOutcome::Done(book.0.clone())
         } else {
-            Outcome::Rejected("no visa".to_owned())
+            StepOutcome::Rejected("no visa".to_owned())
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_actors::saga::{
-    EffectKey, Guarded, Op, Outcome, Undo,
+    EffectKey, Guarded, Op, StepOutcome, Undo,
     postgres::{Abort, Error},
 };
 use tokio::sync::oneshot;
@@ -68,7 +68,7 @@ async fn lock_timeout_is_not_a_refusal() {
             hasty.act(&mut second, request(Op::Action), async |other| insert_trace(other).await);
         let refused = other.await;
         assert!(matches!(refused, Err(Error::Busy(_))), "{refused:?}");
-        assert_eq!(Outcome::<String>::from(refused), Outcome::Unknown);
+        assert_eq!(StepOutcome::<String>::from(refused), StepOutcome::Unknown);
         let undone: Result<Guarded<()>, _> =
             hasty.undo(&mut second, request(Op::Undo), async |_, _: String| Ok(())).await;
         assert_eq!(Undo::from(undone), Undo::Unknown, "nobody knows yet what there is to undo");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consensus_actors::saga::{
-    Guarded, Op, Outcome,
+    Guarded, Op, StepOutcome,
     postgres::{Abort, Error},
 };
 use tokio::sync::oneshot;
@@ -36,7 +36,7 @@ async fn aborted_effect_can_be_retried() {
     let told = database.barrier.act(&mut client, request(Op::Action), of_database).await;
     let text = told.as_ref().unwrap_err().to_string();
     assert!(text.contains("null value"), "it says what the database says: {text}");
-    assert_eq!(Outcome::<String>::from(told), Outcome::Unknown);
+    assert_eq!(StepOutcome::<String>::from(told), StepOutcome::Unknown);
     let of_program = async |transaction: &mut Transaction<'_>| {
         insert_trace(transaction).await?;
         Err::<String, _>(Abort::failed("no rate"))
@@ -174,7 +174,7 @@ async fn commit_with_a_lost_reply_is_found() {
     };
     let (told, ()) = tokio::join!(database.act(&mut client, request(Op::Action)), cut);
     assert!(matches!(told, Err(Error::Commit(_))), "{told:?}");
-    assert_eq!(Outcome::<String>::from(told), Outcome::Unknown);
+    assert_eq!(StepOutcome::<String>::from(told), StepOutcome::Unknown);
     holder.batch_execute("SELECT pg_advisory_unlock(1717)").await.unwrap();
     let again = database.act(&mut database.client().await, request(Op::Action)).await;
     assert_eq!(again.unwrap(), done());

@@ -202,7 +202,7 @@ async fn restarted_node_commits_its_branches() {
     let Some(ledger) = Ledger::open().await else { return };
     ledger.open_account("alice", CENTS).await;
     let data = tempfile::tempdir().unwrap();
-    let start = || Node::builder().data(data.path()).start().unwrap();
+    let start = || Node::builder().found_if_empty().data(data.path()).start().unwrap();
     let node = start();
     let bank = node.family::<Account>("bank").groups(1).await.unwrap();
     bank.at("alice").add(CENTS).await.unwrap().unwrap();

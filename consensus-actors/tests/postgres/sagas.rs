@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_actors::{
     MemoryCluster,
     prelude::*,
-    saga::{Outcome, Saga, SagaCx, Sagas, Undo, postgres::Abort},
+    saga::{Saga, SagaCx, Sagas, StepOutcome, Undo, postgres::Abort},
 };
 use tokio_postgres::Transaction;
 
@@ -21,7 +21,7 @@ struct Order {
 #[saga(version = 1)]
 impl Order {
     #[step(undo = put_back, retry(max = 20, backoff = "5ms..50ms"))]
-    async fn take(&self, cx: &SagaCx) -> Outcome<i64> {
+    async fn take(&self, cx: &SagaCx) -> StepOutcome<i64> {
         let database = cx.get::<TestDatabase>();
         let goods = self.goods;
         let take = async |transaction: &mut Transaction<'_>| {
@@ -34,7 +34,7 @@ impl Order {
         let mut client = database.client().await;
         let taken = database.barrier.act(&mut client, cx.request(), take).await;
         // The reply to every first attempt is lost.
-        if cx.attempt() == 1 { Outcome::Unknown } else { taken.into() }
+        if cx.attempt() == 1 { StepOutcome::Unknown } else { taken.into() }
     }
 
     async fn put_back(&self, cx: &SagaCx) -> Undo {
@@ -50,7 +50,7 @@ impl Order {
     }
 
     #[step(pivot, after(take), retry(max = 20, backoff = "5ms..50ms"))]
-    async fn ship(&self, cx: &SagaCx) -> Outcome<String> {
+    async fn ship(&self, cx: &SagaCx) -> StepOutcome<String> {
         let database = cx.get::<TestDatabase>();
         let refused = self.refused;
         database

@@ -129,7 +129,10 @@ mod elsewhere {
 
 fn nodes(addresses: &[String], data: &TempDir) -> Vec<NodeBuilder> {
     let builder = |id: u64| {
-        let builder = addresses.iter().zip(1..).fold(Node::builder(), |b, (at, id)| b.peer(id, at));
+        let builder = addresses
+            .iter()
+            .zip(1..)
+            .fold(Node::builder().found_if_empty(), |b, (at, id)| b.peer(id, at));
         builder
             .id(id)
             .cluster("remote")

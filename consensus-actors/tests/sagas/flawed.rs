@@ -7,7 +7,7 @@ use std::{
 
 use consensus_actors::{
     prelude::*,
-    saga::{EffectKey, Epoch, Guard, Guarded, Outcome, Request, Saga, SagaCx, SagaTest, Undo},
+    saga::{EffectKey, Epoch, Guard, Guarded, Request, Saga, SagaCx, SagaTest, StepOutcome, Undo},
 };
 
 /// The error of a store.
@@ -166,7 +166,11 @@ fn locked(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
 }
 
 /// Carries out a step that takes from a store.
-pub(crate) fn take(cx: &SagaCx, of: impl Fn(&Shop) -> &Mutex<Store>, count: u32) -> Outcome<u32> {
+pub(crate) fn take(
+    cx: &SagaCx,
+    of: impl Fn(&Shop) -> &Mutex<Store>,
+    count: u32,
+) -> StepOutcome<u32> {
     locked(of(cx.get())).take(cx.request(), count).into()
 }
 
@@ -184,7 +188,7 @@ pub(crate) struct Fetch {
 #[saga(deadline = "1ms")]
 impl Fetch {
     #[step(undo = put_goods_back)]
-    async fn goods(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn goods(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.goods, self.goods)
     }
 
@@ -193,7 +197,7 @@ impl Fetch {
     }
 
     #[step(undo = refund)]
-    async fn money(&self, cx: &SagaCx, goods: &u32) -> Outcome<u32> {
+    async fn money(&self, cx: &SagaCx, goods: &u32) -> StepOutcome<u32> {
         take(cx, |shop| &shop.money, goods * 10)
     }
 
@@ -202,11 +206,11 @@ impl Fetch {
     }
 
     #[step(pivot)]
-    async fn ship(&self, cx: &SagaCx, goods: &u32, money: &u32) -> Outcome<String> {
+    async fn ship(&self, cx: &SagaCx, goods: &u32, money: &u32) -> StepOutcome<String> {
         match take(cx, |shop| &shop.lorries, 1) {
-            Outcome::Done(_) => Outcome::Done(format!("{goods} for {money}")),
-            Outcome::Rejected(cause) => Outcome::Rejected(cause),
-            Outcome::Unknown => Outcome::Unknown,
+            StepOutcome::Done(_) => StepOutcome::Done(format!("{goods} for {money}")),
+            StepOutcome::Rejected(cause) => StepOutcome::Rejected(cause),
+            StepOutcome::Unknown => StepOutcome::Unknown,
         }
     }
 }

@@ -75,7 +75,10 @@ async fn unregistered_saga_does_not_stop_others() {
 pub(crate) fn nodes(data: &TempDir) -> Vec<Node> {
     let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
     let start = |id: u64| {
-        let builder = addresses.iter().zip(1..).fold(Node::builder(), |b, (at, id)| b.peer(id, at));
+        let builder = addresses
+            .iter()
+            .zip(1..)
+            .fold(Node::builder().found_if_empty(), |b, (at, id)| b.peer(id, at));
         let builder = builder.id(id).cluster("shop").data(data.path().join(id.to_string()));
         with_fast_elections(builder).start().unwrap()
     };

@@ -15,8 +15,8 @@ use consensus_actors::{
     MemoryCluster,
     prelude::*,
     saga::{
-        BoxFuture, Broken, Bytes, Graph, Outcome, Report, Saga, SagaCx, SagaDefinition, SagaTest,
-        StepId, Trial, Undo,
+        BoxFuture, Broken, Bytes, Graph, Report, Saga, SagaCx, SagaDefinition, SagaTest, StepId,
+        StepOutcome, Trial, Undo,
     },
 };
 
@@ -69,12 +69,12 @@ struct Order {
 #[saga]
 impl Order {
     #[step(no_effect)]
-    async fn look(&self) -> Outcome<u32> {
-        Outcome::Done(self.goods)
+    async fn look(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(self.goods)
     }
 
     #[step(undo = put_goods_back)]
-    async fn goods(&self, cx: &SagaCx, look: &u32) -> Outcome<u32> {
+    async fn goods(&self, cx: &SagaCx, look: &u32) -> StepOutcome<u32> {
         take(cx, |shop| &shop.goods, *look)
     }
 
@@ -83,7 +83,7 @@ impl Order {
     }
 
     #[step(undo = refund, retry(max = 1))]
-    async fn money(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn money(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.money, 20)
     }
 
@@ -92,17 +92,17 @@ impl Order {
     }
 
     #[step(pivot)]
-    async fn ship(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn ship(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.lorries, 1)
     }
 
     #[step(retriable)]
-    async fn mail(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn mail(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.stamps, 1)
     }
 
     #[step(retriable, retry(max = 1))]
-    async fn mail_again(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn mail_again(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.stamps, 1)
     }
 }
@@ -114,7 +114,7 @@ struct Swap;
 #[saga]
 impl Swap {
     #[step(undo = put_goods_back, retry(max = 4000000000))]
-    async fn goods(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn goods(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.goods, 1)
     }
 
@@ -123,7 +123,7 @@ impl Swap {
     }
 
     #[step(undo = refund)]
-    async fn money(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn money(&self, cx: &SagaCx) -> StepOutcome<u32> {
         take(cx, |shop| &shop.money, 1)
     }
 
@@ -334,8 +334,8 @@ impl SagaDefinition for Nothing {
         Graph::new(("nothing", 1), None, Vec::new()).expect("there are steps")
     }
 
-    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
-        Box::pin(async { Outcome::Unknown })
+    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
+        Box::pin(async { StepOutcome::Unknown })
     }
 
     fn undo<'a>(&'a self, _: StepId, _: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
@@ -370,23 +370,23 @@ struct Fickle {
 #[saga]
 impl Fickle {
     #[step(no_effect, timeout = "2s", retry(max = 2))]
-    async fn dawdle(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn dawdle(&self, cx: &SagaCx) -> StepOutcome<u32> {
         if cx.attempt() == 1 {
             tokio::time::sleep(self.takes).await;
         }
-        Outcome::Done(1)
+        StepOutcome::Done(1)
     }
 
     #[step(pivot)]
-    async fn decide(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn decide(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(retriable)]
-    async fn mail(&self, cx: &SagaCx) -> Outcome<()> {
+    async fn mail(&self, cx: &SagaCx) -> StepOutcome<()> {
         match cx.get::<Arc<AtomicU32>>().fetch_add(1, Ordering::SeqCst) {
-            0 => Outcome::Rejected("closed".to_owned()),
-            _ => Outcome::Done(()),
+            0 => StepOutcome::Rejected("closed".to_owned()),
+            _ => StepOutcome::Done(()),
         }
     }
 }

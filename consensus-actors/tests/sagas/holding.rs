@@ -9,7 +9,7 @@ use std::{
 use consensus_actors::{
     Code, MemoryCluster,
     prelude::*,
-    saga::{LockKeys, Outcome, Saga, SagaCx, SagaId, Sagas, Undo},
+    saga::{LockKeys, Saga, SagaCx, SagaId, Sagas, StepOutcome, Undo},
 };
 use tokio::sync::{Barrier, Notify};
 
@@ -82,7 +82,7 @@ impl Deposit {
     }
 
     #[step(undo = forget)]
-    async fn read(&self, cx: &SagaCx) -> Outcome<i64> {
+    async fn read(&self, cx: &SagaCx) -> StepOutcome<i64> {
         let read = cx.get::<Arc<Account>>().read(cx.key().saga);
         if self.meets {
             cx.get::<Arc<Barrier>>().wait().await;
@@ -90,7 +90,7 @@ impl Deposit {
         if self.stays {
             cx.get::<Arc<Notify>>().notified().await;
         }
-        Outcome::Done(read)
+        StepOutcome::Done(read)
     }
 
     async fn forget(&self, cx: &SagaCx) -> Undo {
@@ -99,9 +99,9 @@ impl Deposit {
     }
 
     #[step(pivot)]
-    async fn write(&self, cx: &SagaCx, read: &i64) -> Outcome<i64> {
+    async fn write(&self, cx: &SagaCx, read: &i64) -> StepOutcome<i64> {
         if self.refused {
-            return Outcome::Rejected("no".to_owned());
+            return StepOutcome::Rejected("no".to_owned());
         }
         let account = cx.get::<Arc<Account>>();
         let mut cents = account.cents.lock().unwrap();
@@ -110,7 +110,7 @@ impl Deposit {
             Protection::None | Protection::Waits | Protection::Refuses => read + self.cents,
         };
         account.leave(cx.key().saga);
-        Outcome::Done(*cents)
+        StepOutcome::Done(*cents)
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use consensus_actors::{
     MemoryCluster,
     prelude::*,
-    saga::{Class, Outcome, Saga, SagaCx, Sagas, StepId, Undo},
+    saga::{Class, Saga, SagaCx, Sagas, StepId, StepOutcome, Undo},
 };
 use tokio::sync::Barrier;
 
@@ -27,8 +27,8 @@ struct Receipt(String);
 #[error("refused: {0}")]
 struct Refusal(&'static str);
 
-/// The outcome of a payment. The alias hides from the macro that it is an `Outcome`.
-type Paid = Outcome<Receipt, Refusal>;
+/// The outcome of a payment. The alias hides from the macro that it is an `StepOutcome`.
+type Paid = StepOutcome<Receipt, Refusal>;
 
 /// The steps that were called, in order.
 #[derive(Default)]
@@ -65,15 +65,15 @@ impl Order {
     }
 
     #[step(no_effect, name = "look-up")]
-    async fn look(&self) -> Outcome<String> {
-        Outcome::Done(format!("{} goods", self.goods))
+    async fn look(&self) -> StepOutcome<String> {
+        StepOutcome::Done(format!("{} goods", self.goods))
     }
 
     #[step(undo = release)]
-    async fn reserve(&self, cx: &SagaCx, look: &str) -> Outcome<Hold, Refusal> {
+    async fn reserve(&self, cx: &SagaCx, look: &str) -> StepOutcome<Hold, Refusal> {
         assert_eq!(look, "2 goods");
         cx.get::<Meeting>().0.wait().await;
-        Outcome::Done(Hold { goods: self.goods })
+        StepOutcome::Done(Hold { goods: self.goods })
     }
 
     async fn release(&self, cx: &SagaCx, reserve: Option<&Hold>, look: &str) -> Undo {
@@ -85,29 +85,34 @@ impl Order {
     async fn charge(&self, cx: &SagaCx) -> Paid {
         cx.get::<Meeting>().0.wait().await;
         match self.broke {
-            true => Outcome::Rejected(Refusal("no money")),
-            false => Outcome::Done(Receipt("R-17".to_owned())),
+            true => StepOutcome::Rejected(Refusal("no money")),
+            false => StepOutcome::Done(Receipt("R-17".to_owned())),
         }
     }
 
-    async fn refund(&self, charge: Option<&Receipt>, cx: &SagaCx) -> Outcome<(), Refusal> {
+    async fn refund(&self, charge: Option<&Receipt>, cx: &SagaCx) -> StepOutcome<(), Refusal> {
         Self::note(cx, format!("refund {charge:?}"));
-        Outcome::Done(())
+        StepOutcome::Done(())
     }
 
     #[step(pivot)]
-    async fn ship(&self, cx: &SagaCx, reserve: &Hold, charge: &Receipt) -> Outcome<u64, Refusal> {
+    async fn ship(
+        &self,
+        cx: &SagaCx,
+        reserve: &Hold,
+        charge: &Receipt,
+    ) -> StepOutcome<u64, Refusal> {
         Self::note(cx, format!("ship {reserve:?} {charge:?}"));
         match self.stranded {
-            true => Outcome::Rejected(Refusal("no lorry")),
-            false => Outcome::Done(99),
+            true => StepOutcome::Rejected(Refusal("no lorry")),
+            false => StepOutcome::Done(99),
         }
     }
 
     #[step(retriable)]
-    async fn mail(&self, cx: &SagaCx, ship: &u64, look: &String) -> Outcome<String> {
+    async fn mail(&self, cx: &SagaCx, ship: &u64, look: &String) -> StepOutcome<String> {
         Self::note(cx, format!("mail {ship} {look:?}"));
-        Outcome::Done(format!("shipped as {ship}"))
+        StepOutcome::Done(format!("shipped as {ship}"))
     }
 }
 
@@ -117,8 +122,8 @@ struct HTTPProbe;
 #[saga]
 impl HTTPProbe {
     #[step(no_effect)]
-    async fn r#try(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn r#try(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_actors::{
     MemoryCluster,
     prelude::*,
-    saga::{LockKeys, Outcome, Record, Saga, SagaCx, SagaId, Sagas, Undo},
+    saga::{LockKeys, Record, Saga, SagaCx, SagaId, Sagas, StepOutcome, Undo},
 };
 
 use crate::sagas::order::{Store, StoreClient, with_fast_elections};
@@ -32,7 +32,7 @@ impl Booking {
     }
 
     #[step(undo = free_rooms, retry(max = 20, backoff = "5ms..50ms"))]
-    async fn rooms(&self, cx: &SagaCx) -> Outcome<i64> {
+    async fn rooms(&self, cx: &SagaCx) -> StepOutcome<i64> {
         cx.get::<Hotels>().rooms.take(cx.request(), self.rooms).await.into()
     }
 
@@ -41,7 +41,7 @@ impl Booking {
     }
 
     #[step(undo = free_seats, retry(max = 20, backoff = "5ms..50ms"), after(rooms))]
-    async fn seats(&self, cx: &SagaCx) -> Outcome<i64> {
+    async fn seats(&self, cx: &SagaCx) -> StepOutcome<i64> {
         cx.get::<Hotels>().seats.take(cx.request(), self.seats).await.into()
     }
 
@@ -69,7 +69,7 @@ impl Journey {
     }
 
     #[step(undo = unbook, timeout = "20s", retry(max = 20, backoff = "5ms..50ms"))]
-    async fn book(&self, cx: &SagaCx) -> Outcome<i64> {
+    async fn book(&self, cx: &SagaCx) -> StepOutcome<i64> {
         tokio::time::sleep(Duration::from_millis(self.delay)).await;
         cx.saga(self.booking.clone()).await
     }
@@ -79,11 +79,11 @@ impl Journey {
     }
 
     #[step(pivot, retry(max = 20, backoff = "5ms..50ms"))]
-    async fn confirm(&self, book: &i64) -> Outcome<i64> {
+    async fn confirm(&self, book: &i64) -> StepOutcome<i64> {
         tokio::time::sleep(Duration::from_millis(self.lasts)).await;
         match self.refused {
-            true => Outcome::Rejected("no visa".to_owned()),
-            false => Outcome::Done(*book),
+            true => StepOutcome::Rejected("no visa".to_owned()),
+            false => StepOutcome::Done(*book),
         }
     }
 }

@@ -13,8 +13,8 @@ use consensus_actors::{
     MemoryCluster, NodeBuilder,
     prelude::*,
     saga::{
-        BoxFuture, Bytes, Class, Graph, Guard, Guarded, Outcome, Request, Retry, SagaCx,
-        SagaDefinition, Sagas, Step, StepId, Undo,
+        BoxFuture, Bytes, Class, Graph, Guard, Guarded, Request, Retry, SagaCx, SagaDefinition,
+        Sagas, Step, StepId, StepOutcome, Undo,
     },
 };
 
@@ -107,17 +107,19 @@ fn step(name: &str, class: Class, after: &[StepId]) -> Step {
 }
 
 impl PlaceOrder {
-    async fn ship(&self, cx: &SagaCx) -> Outcome<String> {
+    async fn ship(&self, cx: &SagaCx) -> StepOutcome<String> {
         let asked = cx.get::<Services>().shipped.fetch_add(1, Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(self.lasts)).await;
         assert!(asked >= self.panics, "on purpose");
         let goods = cx.output::<i64>(GOODS);
         let money = cx.output::<i64>(MONEY);
-        let (Ok(Some(goods)), Ok(Some(money))) = (goods, money) else { return Outcome::Unknown };
+        let (Ok(Some(goods)), Ok(Some(money))) = (goods, money) else {
+            return StepOutcome::Unknown;
+        };
         if self.refused {
-            return Outcome::Rejected("no lorry".to_owned());
+            return StepOutcome::Rejected("no lorry".to_owned());
         }
-        Outcome::Done(format!("{goods} for {money}"))
+        StepOutcome::Done(format!("{goods} for {money}"))
     }
 }
 
@@ -133,7 +135,7 @@ impl SagaDefinition for PlaceOrder {
         Graph::new(("place-order", 1), None, steps).unwrap()
     }
 
-    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
+    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
         let services = cx.get::<Services>();
         Box::pin(async move {
             match step {
@@ -161,8 +163,8 @@ impl SagaDefinition for PlaceOrder {
     }
 }
 
-fn taken(reply: consensus_actors::Result<Guarded<i64>>) -> Outcome<Bytes> {
-    Outcome::<i64>::from(reply).encoded()
+fn taken(reply: consensus_actors::Result<Guarded<i64>>) -> StepOutcome<Bytes> {
+    StepOutcome::<i64>::from(reply).encoded()
 }
 
 /// A saga of one step, which is registered only on one node.
@@ -176,8 +178,8 @@ impl SagaDefinition for Rare {
         Graph::new(("rare", 1), None, vec![step("only", Class::NoEffect, &[])]).unwrap()
     }
 
-    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
-        Box::pin(async { Outcome::<(), String>::Done(()).encoded() })
+    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
+        Box::pin(async { StepOutcome::<(), String>::Done(()).encoded() })
     }
 
     fn undo<'a>(&'a self, _: StepId, _: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {

@@ -32,8 +32,10 @@ fn start_three_nodes() -> (TempDir, Vec<Node>) {
     let data = TempDir::new().unwrap();
     let peers = [(); 3].map(|()| free_address());
     let start = |id: u64| {
-        let node =
-            peers.iter().zip(1..).fold(Node::builder(), |builder, (at, id)| builder.peer(id, at));
+        let node = peers
+            .iter()
+            .zip(1..)
+            .fold(Node::builder().found_if_empty(), |builder, (at, id)| builder.peer(id, at));
         let node = node.id(id).data(data.path().join(id.to_string())).http("127.0.0.1:0");
         with_fast_elections(node).start().unwrap()
     };
@@ -51,7 +53,7 @@ fn printed(output: &Output) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn tools_find_and_skip_a_stuck_step() {
     let data = TempDir::new().unwrap();
-    let node = Node::builder().data(data.path()).http("127.0.0.1:0");
+    let node = Node::builder().found_if_empty().data(data.path()).http("127.0.0.1:0");
     let node = with_fast_elections(node).start().unwrap();
     let at = node.http().unwrap();
     let nodes = [node];

@@ -23,7 +23,7 @@ async fn each_key_has_its_state() {
 #[tokio::test]
 async fn number_of_groups_is_kept() {
     let data = tempfile::tempdir().unwrap();
-    let start = || Node::builder().data(data.path()).start().unwrap();
+    let start = || Node::builder().found_if_empty().data(data.path()).start().unwrap();
     let node = start();
     let bank = node.family::<Account>("bank").groups(3).await.unwrap();
     bank.at("alice").deposit(5).await.unwrap();

@@ -43,10 +43,6 @@ pub const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::
 /// How many redirects in a row the client follows before it stays at a member and waits for news.
 const REDIRECTS_MAX: u32 = 3;
 
-/// The deprecated name of [`ClusterInfo`].
-#[deprecated(note = "renamed to `ClusterInfo`")]
-pub type Whereabouts = ClusterInfo;
-
 /// A member's report about its group to a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterInfo {
@@ -65,10 +61,6 @@ pub enum Move {
     /// connected.
     Route(Option<NodeId>),
 }
-
-/// The deprecated name of [`LeaderDiscovery`].
-#[deprecated(note = "renamed to `LeaderDiscovery`")]
-pub type Lookout = LeaderDiscovery;
 
 /// Finds the leader of a group, and finds the next one when it changes.
 #[derive(Clone, Debug)]

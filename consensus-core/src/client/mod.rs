@@ -38,8 +38,6 @@ use call_table::CallTable;
 pub use effect::ClientEffect;
 pub use error::CallError;
 pub use leader_discovery::{BACKOFF, ClusterInfo, FORGET, LeaderDiscovery, Move, WATCH};
-#[allow(deprecated, reason = "the former names")]
-pub use leader_discovery::{Lookout, Whereabouts};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
@@ -48,8 +46,6 @@ use routing::Routing;
 use unanswered::Unanswered;
 pub use wire::{Answered, Attempted, Failure, Request, Response};
 
-#[deprecated(note = "renamed to `RetryTimes`")]
-pub use self::RetryTimes as Patience;
 use crate::{
     base::{
         bug_switch::Bugs,

@@ -149,13 +149,6 @@ impl<R: Decode> Decode for Entry<R> {
 #[derive(Clone, Copy, Debug)]
 pub struct Colocated;
 
-/// The deprecated name of [`ColocatedRoles`].
-#[deprecated(note = "renamed to `ColocatedRoles`")]
-pub type Ensemble<R> = ColocatedRoles<R>;
-
-#[deprecated(note = "renamed to `Colocated`")]
-pub use self::Colocated as Together;
-
 /// The roles of a node in a group that run together: all of them, or some.
 #[derive(Clone, Debug)]
 pub struct ColocatedRoles<R: Roles> {

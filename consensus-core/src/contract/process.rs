@@ -83,9 +83,6 @@ impl RoleId {
     pub const ONLY: Self = Self(0);
 }
 
-#[deprecated(note = "renamed to `RoleId`")]
-pub use self::RoleId as Seat;
-
 /// The receiver of a message of a group: a role on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {

@@ -8,10 +8,6 @@ use crate::contract::process::Token;
 /// The number of the first record.
 pub const FIRST: Token = Token(1);
 
-/// The deprecated name of [`RecordMux`].
-#[deprecated(note = "renamed to `RecordMux`")]
-pub type Numbering<K> = RecordMux<K>;
-
 /// Maps the records that each sequence still needs to their numbers in the common order.
 #[derive(Clone, Debug)]
 pub struct RecordMux<K> {

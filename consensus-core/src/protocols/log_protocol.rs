@@ -26,7 +26,6 @@ use crate::{
         sim_hooks::{
             fault::{Faults, Profile},
             log::{FaultyReplica, Judge},
-            setup::Setup,
         },
     },
     storage::snapshot::Cut,
@@ -79,17 +78,7 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     ///
     /// # Errors
     /// The rule that the values break.
-    fn configure(config: &LogConfig) -> Result<Self::Config, Box<dyn Error + Send + Sync>> {
-        Ok(Self::config(&Setup::from(config)))
-    }
-
-    /// The deprecated form of [`configure`](Self::configure). Implement that one instead.
-    ///
-    /// # Panics
-    /// Panics if the values break a rule.
-    fn config(setup: &Setup) -> Self::Config {
-        Self::configure(&LogConfig::from(setup)).expect("the values keep the protocol's rules")
-    }
+    fn configure(config: &LogConfig) -> Result<Self::Config, Box<dyn Error + Send + Sync>>;
 
     /// Creates the input for a tick. A protocol that checks timestamps reads the wall clock.
     fn tick(wall_clock: impl FnOnce() -> WallTime) -> Input<Self> {

@@ -187,9 +187,7 @@ pub use log::{
     runner::{Run, run},
     sites::Sites,
 };
-pub use saga::{
-    SAGA_FAULTS, Tally as SagaTally, sagas, sagas_with_tally as sagas_told, shrink_sagas,
-};
+pub use saga::{SAGA_FAULTS, Tally as SagaTally, sagas, sagas_with_tally, shrink_sagas};
 pub use transaction::{
     TRANSACTION_FAULTS, Tally as TransactionTally, shrink_transactions, transactions,
     transactions_with_tally,
@@ -201,15 +199,10 @@ pub use workloads::{
     workload::{Body, Made, Operation, Workload},
 };
 
-#[deprecated(note = "renamed to `DecisionConfig`")]
-pub use self::DecisionConfig as Seating;
-/// The former name of [`LogProtocol`](crate::LogProtocol).
-pub use crate::protocols::log_protocol::LogProtocol as Simulated;
 pub use crate::protocols::sim_hooks::{
     decision::{Deciding, DecisionConfig, DecisionJudge},
     fault::{Counts, Fault, Faults, Profile},
     incident::Incident,
     log::{Adversary, Broken, FaultyReplica, Judge, Snapshots},
     random::Random,
-    setup::Setup,
 };

@@ -14,11 +14,12 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Outcome, ReadLevel, Time,
     client::{Ask, CallError},
-    effects::{EffectQuery, EventPage, KeyPage, KeyRange, Kind, Start},
+    effects::{EffectQuery, EventPage, Kind, Start},
     msgpack::read_value,
-    ranges::{Owner, Ownership, Routes, Span, SpanMap},
     regions::{Command, root_of},
+    scan::{KeyPage, KeyRange},
     sim::Random,
+    spans::{Owner, Ownership, Routes, Span, SpanMap},
 };
 use serde::de::DeserializeOwned;
 

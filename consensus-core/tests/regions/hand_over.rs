@@ -9,11 +9,11 @@ use consensus_core::{
     internal::{check_hand_over, set_node_bug},
     msgpack::read_value,
     mutants::NodeMutant,
-    ranges::{
+    replica::{Body, Envelope, GroupCommand, Rejection, Reply, RequestId, SessionId, Versions},
+    spans::{
         Action, HandOver, Layout, Mutant, Next, Ownership, Phase, Plan, Progress, Span, Step,
         settle,
     },
-    replica::{Body, Envelope, GroupCommand, Rejection, Reply, RequestId, SessionId, Versions},
     transaction::{Call, Decision, Participant, TransactionCommand, TransactionId},
 };
 

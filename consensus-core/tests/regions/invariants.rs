@@ -7,9 +7,9 @@ use consensus_core::{
     Decided, GroupId, Key,
     effects::Item,
     internal::{Checks, check_replica},
-    ranges::{Layout, Mutant, Ownership, Phase, Span, SpanMap, settle},
     regions::root_of,
     replica::{AnyReplica, Reply, Versions},
+    spans::{Layout, Mutant, Ownership, Phase, Span, SpanMap, settle},
     transaction::Parts,
 };
 

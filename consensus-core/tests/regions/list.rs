@@ -6,8 +6,8 @@ use bytes::Bytes;
 use consensus_core::{
     Cx, ForKey, GroupId, Interface, Keyed, Operation, StateMachine, WallTime,
     effects::{Emits, Limit, Options, Target},
-    ranges::Mutant,
     replica::{AnyReplica, StateType},
+    spans::Mutant,
 };
 use serde::{Deserialize, Serialize};
 

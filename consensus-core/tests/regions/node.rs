@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use consensus_core::{
     Effect, Effects, GroupId, Input, LogConfig, LogProtocol, Members, Membership, NodeId, Status,
     Time, Token, WallTime,
-    ranges::{HandOver, Routes},
     regions::{Led, ReplicaId},
     replica::ClockReading,
     server::{self, NodeView, ProtocolInput, ProtocolOutput, Route},
     snapshot::Order,
+    spans::{HandOver, Routes},
 };
 
 use crate::callers::{Caller, Slot};

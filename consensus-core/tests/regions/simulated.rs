@@ -57,7 +57,7 @@ fn soak_finds_bugs() {
     for bug in Mutant::ALL.iter().filter(|bug| bug.test() == "soak_finds_bugs") {
         hunt(bug.name(), Some(*bug), None);
     }
-    let range_bugs = consensus_core::ranges::Mutant::ALL;
+    let range_bugs = consensus_core::spans::Mutant::ALL;
     for bug in range_bugs.iter().filter(|bug| bug.test() == "soak_finds_bugs") {
         hunt(bug.name(), None, Some(*bug));
     }

@@ -19,7 +19,6 @@ use consensus_core::{
     client::{Admin, Ask, Attempt, Attempted, CallError, Response},
     internal::{Checks, check_map, check_round, set_checks},
     msgpack::read_value,
-    ranges::{self, HandOver, Layout, Next, Owner, Progress, Routes},
     regions::{
         Action, Command, Driver, Led, Limits, LocalReplicas, Move, Mutant, Reason, RegionKeys,
         RegionMap, ReplicaId, Report, Reports, Step, leaders, root_of,
@@ -29,6 +28,7 @@ use consensus_core::{
     server::{self, Effect, Event, NewReplica, Route},
     sim::Random,
     snapshot,
+    spans::{self, HandOver, Layout, Next, Owner, Progress, Routes},
 };
 
 use crate::{
@@ -98,7 +98,7 @@ pub(crate) struct World<P: LogProtocol> {
 }
 
 impl<P: LogProtocol> World<P> {
-    pub(crate) fn run(seed: u64, bug: Option<Mutant>, range_bug: Option<ranges::Mutant>) -> Self {
+    pub(crate) fn run(seed: u64, bug: Option<Mutant>, range_bug: Option<spans::Mutant>) -> Self {
         let mut world = Self::new(seed, bug, range_bug);
         for tick in 0..500 {
             world.inject_faults();
@@ -118,7 +118,7 @@ impl<P: LogProtocol> World<P> {
         world
     }
 
-    fn new(seed: u64, bug: Option<Mutant>, range_bug: Option<ranges::Mutant>) -> Self {
+    fn new(seed: u64, bug: Option<Mutant>, range_bug: Option<spans::Mutant>) -> Self {
         let shared = Shared {
             now: Time::ZERO,
             random: Random::new(seed, 1),

@@ -147,6 +147,20 @@ impl<'a> Read<'a> {
     }
 }
 
+/// Returns the attribute by which serde leaves a field out of its encoding or decoding, if any.
+pub(super) fn skip_attribute(attributes: &[Attribute]) -> Option<Ident> {
+    let metas = serde(attributes)?;
+    let mut words = metas.iter().filter_map(|meta| meta.path().get_ident());
+    let skips = ["skip", "skip_serializing", "skip_deserializing"];
+    words.find(|word| skips.iter().any(|skip| word == skip)).cloned()
+}
+
+/// Returns whether a type is `PhantomData<T>`, which has only one value.
+pub(super) fn is_marker(kind: &Type) -> bool {
+    let Type::Path(path) = kind else { return false };
+    path.path.segments.last().is_some_and(|last| last.ident == "PhantomData")
+}
+
 /// Returns the content of all `#[serde(..)]` attributes, or `None` if one has an unknown form.
 fn serde(attributes: &[Attribute]) -> Option<Vec<Meta>> {
     let ours = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));

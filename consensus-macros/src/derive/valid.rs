@@ -5,6 +5,7 @@ use syn::Type;
 use super::{
     Derive,
     ast::{Field, Input},
+    fields::{is_marker, skip_attribute},
 };
 use crate::{
     error::Errors,
@@ -57,6 +58,7 @@ pub(crate) fn check<'a>(input: &Input<'a>, derive: Derive, errors: &mut Errors) 
     let floats = input.options.floats;
     let mut unchecked = Vec::new();
     for field in input.fields.iter().filter(|field| !field.options.trusted) {
+        skipped_field(field, errors);
         let violations = nondeterministic_types::violations(field.kind, Place::Field { floats });
         if violations.is_empty() && !(floats && nondeterministic_types::mentions_float(field.kind))
         {
@@ -85,4 +87,19 @@ fn new_field(input: &Input<'_>, field: &Field<'_>, errors: &mut Errors) {
             "mark it `#[serde(default)]`, or remove `since`; then it is never reset",
         );
     }
+}
+
+/// Refuses a field that is not stored.
+fn skipped_field(field: &Field<'_>, errors: &mut Errors) {
+    let Some(skip) = skip_attribute(field.attributes) else { return };
+    if is_marker(field.kind) {
+        return;
+    }
+    let message = format!(
+        "a field with `{skip}` loses its value on a replica that loads a snapshot, and keeps it on \
+         the others"
+    );
+    let help = "remove the attribute; or, for a cache that no reply depends on, mark the field \
+                `#[replica(trust = \"why it cannot differ\")]`";
+    errors.at_with_help(&skip, &message, help);
 }

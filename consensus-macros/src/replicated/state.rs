@@ -47,6 +47,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
             const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
             const EVENT_TYPE: ::core::option::Option<#private::EventType> = #declared::EVENT_TYPE;
+            const INCREMENT: fn(u8) -> u8 = |number| number + 1;
             #indexes
             #program_only
 
@@ -97,12 +98,12 @@ fn digest_method(context: &Context<'_>) -> TokenStream {
     }
 }
 
-/// Returns the method that describes the types of the replies, for OpenAPI.
+/// Returns the methods that convert replies to JSON, and describe their types for OpenAPI.
 fn replies_method(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let (_, types, _) = context.generics.split_for_impl();
     let described = context.block.operations.iter().filter(|operation| !operation.program_only);
-    let replies = described.map(|operation| {
+    let replies = described.clone().map(|operation| {
         let cfgs = operation.cfgs();
         let Operation { name, message, kind, .. } = operation;
         let is_command = *kind == Kind::Command;
@@ -112,7 +113,22 @@ fn replies_method(context: &Context<'_>) -> TokenStream {
             __schemas.add_reply::<<#message #types as #private::#role>::Reply>(#is_command, #name);
         }
     });
-    quote!(fn add_reply_schemas(__schemas: &mut #private::Schemas) { #(#replies)* })
+    let conversions = described.map(|operation| {
+        let cfgs = operation.cfgs();
+        let Operation { name, message, kind, .. } = operation;
+        let role = role(*kind);
+        quote!(#(#cfgs)* #name => #private::json::typed::<<#message #types as #private::#role>::Reply>,)
+    });
+    quote! {
+        fn add_reply_schemas(__schemas: &mut #private::Schemas) { #(#replies)* }
+
+        fn reply_to_json(operation: &str) -> #private::json::ToJson {
+            match operation {
+                #(#conversions)*
+                _ => #private::json::untyped,
+            }
+        }
+    }
 }
 
 fn state_machine(context: &Context<'_>) -> TokenStream {

@@ -252,6 +252,7 @@ fn carts_outlive_their_disks() {
 #[test]
 fn a_counter_is_not_eventual() {
     let dir = tempfile::tempdir().expect("a temporary directory");
+    crate::cluster::init(dir.path());
     let mut command = counter_command();
     command
         .args(["serve", "--id", "1", "--cluster", "c", "--protocol", "eventual", "--data"])

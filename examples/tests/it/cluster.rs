@@ -499,5 +499,16 @@ pub(crate) fn serve_by(
     for (name, value) in changed.iter().filter(|(name, _)| !known(name)) {
         command.args([name, value]);
     }
+    let arguments = Vec::from_iter(command.get_args());
+    if let Some([_, data]) = arguments.windows(2).find(|pair| pair[0] == "--data") {
+        init(data.as_ref());
+    }
     command
+}
+
+/// Lets a data directory found a cluster, unless it has data.
+pub(crate) fn init(data: &Path) {
+    if !data.join("identity.json").exists() {
+        counter_command().args(["init", "--data"]).arg(data).output().expect("the program starts");
+    }
 }

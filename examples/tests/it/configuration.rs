@@ -104,6 +104,7 @@ fn one_file_starts_three_nodes() {
     let dir = ConfigDir::new(&file);
     assert_eq!(dir.prints(&["config", "check"]), "consensus.toml is valid for nodes 1, 2 and 3\n");
     let serve = |id: &str| {
+        dir.prints(&["init", "--data", &format!("data/{id}")]);
         let mut command = dir.command(&["serve", "--end-with-stdin", "--id", id]);
         Process::start(command.stdin(Stdio::piped()), dir.path(), &format!("node-{id}"))
     };

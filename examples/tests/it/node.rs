@@ -25,6 +25,7 @@ impl Flags {
     /// Runs this process as a node that hosts the group `hits`.
     pub(crate) fn serve<S: Replicated>(&self) {
         let mut builder = Node::builder()
+            .found_if_empty()
             .id(self.get("--id").parse().expect("an id is a number"))
             .http(self.get("--http"))
             .data(self.get("--data"))

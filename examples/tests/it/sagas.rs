@@ -5,7 +5,7 @@ use std::{env, net::SocketAddr, time::Duration};
 
 use consensus_actors::{
     prelude::*,
-    saga::{Guard, Guarded, Outcome, Request, SagaCx, Sagas, Undo},
+    saga::{Guard, Guarded, Request, SagaCx, Sagas, StepOutcome, Undo},
 };
 use serde_json::Value;
 
@@ -74,7 +74,7 @@ struct PlaceOrder {
 #[saga(version = 1)]
 impl PlaceOrder {
     #[step(undo = put_back)]
-    async fn take(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn take(&self, cx: &SagaCx) -> StepOutcome<u32> {
         cx.get::<StockClient>().take(cx.request()).await.into()
     }
 
@@ -84,17 +84,17 @@ impl PlaceOrder {
     }
 
     #[step(no_effect)]
-    async fn pack(&self, _: &SagaCx, take: &u32) -> Outcome<u32> {
+    async fn pack(&self, _: &SagaCx, take: &u32) -> StepOutcome<u32> {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        Outcome::Done(*take)
+        StepOutcome::Done(*take)
     }
 
     #[step(pivot)]
-    async fn ship(&self, _: &SagaCx, pack: &u32) -> Outcome<u32> {
+    async fn ship(&self, _: &SagaCx, pack: &u32) -> StepOutcome<u32> {
         if self.number % 3 == 2 {
-            return Outcome::Rejected("no lorry".to_owned());
+            return StepOutcome::Rejected("no lorry".to_owned());
         }
-        Outcome::Done(*pack)
+        StepOutcome::Done(*pack)
     }
 }
 
@@ -117,6 +117,7 @@ fn serve(flags: &str) {
         found.map(|(_, value)| value.clone()).expect("the cluster gives every flag")
     };
     let mut builder = Node::builder()
+        .found_if_empty()
         .id(flag("--id").parse().expect("an id is a number"))
         .http(flag("--http"))
         .data(flag("--data"))

@@ -120,8 +120,6 @@ fn is_in_path(character: char) -> bool {
 }
 
 // Goal: the pages that alerts, error messages and comments name exist, with their headings.
-// Method: `released_links.txt` has the links of released versions, which users still see, and
-// all headings of their manuals since 0.1.3.
 #[test]
 fn links_in_messages_lead_somewhere() {
     let mut broken = Vec::new();

@@ -97,7 +97,7 @@ fn delete_prefix(options: &options::Delete, prefix: &str) -> Result<ExitCode> {
         if status != 200 {
             return Ok(print_error(&body, options.target.output));
         }
-        let Keys { keys, next, .. } = typed(&body)?;
+        let Keys { keys, next, .. }: Keys = typed(&body)?;
         count += keys.len();
         after = next;
         if after.is_none() {
@@ -117,7 +117,7 @@ fn delete_prefix(options: &options::Delete, prefix: &str) -> Result<ExitCode> {
 
 /// Prints an error and returns the exit code for its outcome.
 pub(super) fn print_error(problem: &Value, output: Output) -> ExitCode {
-    let Problem { code, detail, outcome, .. } = typed(problem).unwrap_or_default();
+    let Problem { code, detail, outcome, .. }: Problem = typed(problem).unwrap_or_default();
     match output {
         Output::Json => say(problem),
         Output::Table => {

@@ -92,7 +92,8 @@ fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
 /// there is one.
 fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
     let status = response.status().as_u16();
-    let mut body: Value = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_json()?;
+    let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string()?;
+    let mut body = crate::base::json::read_exactly(&text)?;
     if let Some(Ok(cursor)) = response.headers().get("Event-Cursor").map(|header| header.to_str())
         && let Some(body) = body.as_object_mut()
     {

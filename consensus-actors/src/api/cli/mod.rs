@@ -17,6 +17,7 @@ mod export;
 mod flags;
 mod http;
 mod import;
+mod init;
 mod json;
 mod keys;
 mod layout;
@@ -116,6 +117,7 @@ fn parse_settings(options: &Options) -> Result {
 
 fn operate(verb: OperatorVerb) -> Result<ExitCode> {
     match verb {
+        OperatorVerb::Init(options) => init::init(options),
         OperatorVerb::Status(status) => status::status(&status),
         OperatorVerb::Members(options) => members::members(&options),
         OperatorVerb::Add(options) => change::add(&options),

@@ -102,7 +102,7 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
         if status != 200 {
             return Ok(print_error(&body, target.output));
         }
-        let Keys { keys, replies, next } = typed(&body)?;
+        let Keys { keys, replies, next }: Keys = typed(&body)?;
         match (target.output, replies) {
             (Output::Json, _) => say(&body),
             (Output::Table, _) if options.count => say(typed::<Count>(&body)?.count),

@@ -90,6 +90,7 @@ fn run_node(
     trace(&settings.get(&LOG));
     crate::telemetry::trace::with_exporter(&settings.cluster.clone(), || {
         let surroundings = Surroundings::of_this_machine();
+        crate::api::http::wait_for_data(&settings, &surroundings)?;
         let node = launch::launch(settings, surroundings, crate::api::http::serve)?;
         started.set(node.clone()).ok();
         if ends_with_stdin {

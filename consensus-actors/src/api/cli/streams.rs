@@ -144,7 +144,9 @@ impl Stream {
                     }
                 }
                 Some(("data", text)) => {
-                    let Ok(data @ Value::Object(_)) = text.parse() else { break };
+                    let Ok(data @ Value::Object(_)) = crate::base::json::read_exactly(text) else {
+                        break;
+                    };
                     cursor = id.take();
                     if std::mem::take(&mut kind) == "progress" {
                         continue;

@@ -304,7 +304,7 @@ impl Workflow {
             if status != 200 {
                 return Ok(print_error(&body, self.target.output));
             }
-            let Keys { keys, next, .. } = typed(&body)?;
+            let Keys { keys, next, .. }: Keys = typed(&body)?;
             match self.target.output {
                 Output::Json => say(&body),
                 Output::Table => print_page(&keys, typed(&body["replies"])?),

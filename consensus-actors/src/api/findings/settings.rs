@@ -21,6 +21,12 @@ pub(super) fn check(nodes: &[&NodeStatus], out: &mut Findings) {
         check_same(key, &members, out);
     }
     for (node, diagnosis) in &members {
+        for unused in &diagnosis.unused_settings {
+            out.add(
+                format!("node {node} ignores settings, in {unused}"),
+                "correct the name, or remove these settings",
+            );
+        }
         for (group, probe) in &diagnosis.groups {
             let name = family_or_own_name(group);
             if let Some(size) = probe.first_phase1 {

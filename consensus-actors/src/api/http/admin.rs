@@ -52,7 +52,7 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
     let results = crate::base::runtime::join_all(transfers)
         .await
         .into_iter()
-        .map(|replied| Ok(Transferred { leader: replied?.reply.as_u64() }));
+        .map(|replied| Ok(Transferred { leader: replied?.reply.get().parse().ok() }));
     answer_for_groups(&group, names.into_iter().zip(results).collect())
 }
 

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::{Request, calls, deadline, levels, problem, read_parameters};
 use crate::{
     base::{
-        arguments::{Arguments, to_json},
+        arguments::Arguments,
         error::{Code, Error, Result},
         json,
     },
@@ -68,7 +68,7 @@ pub(super) async fn batch(request: Request) -> Result<HttpResponse> {
         let message = "a batch has no idempotency key; give each call its `idempotency_key`";
         return Err(Error::new(Code::InvalidKey, message));
     }
-    node.catalog.group_or_family(name)?;
+    let kind = node.catalog.group_or_family(name)?.kind;
     let eventual = levels::of_write(http)?;
     let deadline = deadline(http)?;
     let session = levels::session(http)?;
@@ -77,18 +77,19 @@ pub(super) async fn batch(request: Request) -> Result<HttpResponse> {
     // All calls are sent before the first is awaited, so that they share entries of the logs.
     let mut pending = Vec::new();
     for requested in read_calls(&body)? {
-        pending.push(prepare(&request, &requested, &eventual).and_then(|(call, may_batch)| {
+        let sent = prepare(&request, &requested, &eventual).and_then(|(call, may_batch)| {
             let send = || call.with_deadline(deadline).send_as(may_batch);
             (!dry_run).then(send).transpose()
-        }));
+        });
+        pending.push((sent, (kind.reply_to_json)(&requested.call)));
     }
     let mut results = Vec::with_capacity(pending.len());
     let mut answer_bytes = 0;
-    for sent in pending {
+    for (sent, to_json) in pending {
         let result = match sent {
             Ok(Some(answered)) => await_answer(answered).await.and_then(|answer| {
                 session.add_token(answer.session_token());
-                describe_reply(&answer.reply, answer_bytes)
+                describe_reply(&answer.reply, to_json, answer_bytes)
             }),
             Ok(None) => Ok("{}".to_owned()),
             Err(error) => Err(error),
@@ -130,7 +131,7 @@ fn prepare(
     group.command_call(call, requested.idempotency_key.as_deref())
 }
 
-fn describe_reply(reply: &[u8], answer_bytes: usize) -> Result<String> {
+fn describe_reply(reply: &[u8], to_json: json::ToJson, answer_bytes: usize) -> Result<String> {
     if answer_bytes > ANSWER_BYTES_MAX && reply.len() > SHORT_REPLY_BYTES {
         let message = "the command was applied, but the answer has no room for its reply; send \
                        smaller batches";

@@ -6,8 +6,8 @@ use super::{Request, deadline, ok};
 use crate::{
     answers::Decided,
     base::{
-        arguments::to_json,
         error::{Code, Error, Result},
+        json::to_value,
     },
     group::calls::encoding::encode,
     node::decisions::calls::{self, check_decision_name},
@@ -25,7 +25,7 @@ pub(super) async fn decide(request: Request) -> Result<HttpResponse> {
     let value = encode(&value)?;
     let chosen = calls::decide(&node, name, Some(value), deadline(&http)?).await?;
     let chosen = chosen.expect("a proposer receives the chosen value");
-    ok(&Decided { value: to_json(&chosen)? })
+    ok(&Decided { value: to_value(&chosen)? })
 }
 
 /// `GET`: returns the decided value, if there is one.
@@ -39,5 +39,5 @@ pub(super) async fn decided(request: Request) -> Result<HttpResponse> {
         );
         return Err(Error::new(Code::Undecided, message));
     };
-    ok(&Decided { value: to_json(&chosen)? })
+    ok(&Decided { value: to_value(&chosen)? })
 }

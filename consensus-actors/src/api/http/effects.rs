@@ -13,8 +13,8 @@ use super::{Request, admin::groups, ok, read_parameters};
 use crate::{
     answers::{Affected, Items, ListedItem},
     base::{
-        arguments::to_json,
         error::{Code, Error, Result},
+        json::to_value,
         runtime::join_all,
     },
     config::sharding::root_id,
@@ -82,7 +82,7 @@ pub(super) async fn list(request: Request, table: Table) -> Result<HttpResponse>
 fn describe(group: GroupId, item: &Item) -> ListedItem {
     let name = match item.kind() {
         Kind::DeadLetter if item.name().is_empty() => "the command panicked".to_owned(),
-        Kind::DeadLetter => to_json(item.name()).unwrap_or_default().to_string(),
+        Kind::DeadLetter => to_value(item.name()).unwrap_or_default().to_string(),
         _ => item.name_text().into_owned(),
     };
     ListedItem {
@@ -91,7 +91,7 @@ fn describe(group: GroupId, item: &Item) -> ListedItem {
         name,
         time_ms: item.time().0,
         period_ms: item.period(),
-        value: to_json(item.value()).unwrap_or_default(),
+        value: to_value(item.value()).unwrap_or_default(),
     }
 }
 

@@ -34,8 +34,10 @@ pub(super) const PARAMETERS: [&str; 8] =
 pub(super) async fn page(request: Request) -> Result<HttpResponse> {
     let session = levels::session(&request.http)?;
     let plan = plan(&request, &session)?;
-    let has_query = plan.request.query.is_some();
-    answer_with_page(plan.page().await?, has_query, &session)
+    let [family, _, query] = &request.path;
+    let kind = request.node.catalog.group_or_family(family)?.kind;
+    let to_json = plan.request.query.is_some().then(|| (kind.reply_to_json)(query));
+    answer_with_page(plan.page().await?, to_json, &session)
 }
 
 pub(super) async fn count(request: Request) -> Result<HttpResponse> {

@@ -54,12 +54,14 @@ mod status;
 pub(crate) mod streams;
 mod transactions;
 pub(crate) mod user_routes;
+mod waiting;
 
 use std::{sync::Arc, time::Duration};
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde::{Serialize, de::DeserializeOwned};
 pub(crate) use server::serve;
+pub(crate) use waiting::wait_for_data;
 
 use crate::{
     base::{

@@ -39,7 +39,11 @@ struct Document {
 }
 
 fn describe_node(node: &Shared) -> Value {
-    let mut document = Document { arguments: Schemas::of_arguments(), ..Document::default() };
+    let mut document = Document {
+        arguments: Schemas::new("Input"),
+        replies: Schemas::new("Output"),
+        ..Document::default()
+    };
     // Calls get a path of their own for each group and operation.
     for route in ROUTES
         .iter()

@@ -4,7 +4,7 @@ use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use consensus_core::Outcome;
 
 use crate::{
-    answers::{Problem, to_json},
+    answers::Problem,
     base::error::{Code, Error},
 };
 
@@ -114,7 +114,7 @@ pub(super) fn document(error: &Error, status: StatusCode) -> String {
         outcome: Some(error.outcome()),
         detail: error.message().into(),
         call: error.refused_call().map(|call| call + 1),
-        reply: error.refused_call().map(|_| error.refusal_json()),
+        reply: error.refusal_json(),
     };
-    to_json(&problem).to_string()
+    serde_json::to_string(&problem).expect("it has plain values")
 }

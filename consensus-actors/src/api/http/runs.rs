@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actix_web::HttpResponse;
+use actix_web::{HttpResponse, http::header::ContentType};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
@@ -11,7 +11,6 @@ use super::{Request, calls, ok, read_parameters};
 use crate::{
     answers::{HaltedRuns, Keys},
     base::{
-        arguments::to_json,
         duration::IntoDuration,
         error::{Code, Error, Result},
         runtime::join_all,
@@ -19,7 +18,7 @@ use crate::{
     net::access::{Intent, Reach},
     node::{Shared, access::authorization::authorize},
     workflow::{
-        Ending, Status,
+        Ending, OUTPUT, Status,
         runs::{BulkOrder, Runs},
     },
 };
@@ -46,7 +45,7 @@ pub(super) async fn result(request: Request) -> Result<HttpResponse> {
     }
     let [family, key, _] = &request.path;
     let runs = Runs::named(&request.node, family)?;
-    calls::group(&request, Some(key), "encoded_ending", false)?;
+    let group = calls::group(&request, Some(key), "encoded_ending", false)?;
     let ending = if let Ok(ending) = timeout(wait, runs.wait(key)).await {
         ending?
     } else {
@@ -62,7 +61,11 @@ pub(super) async fn result(request: Request) -> Result<HttpResponse> {
     };
     let mut body = json!({ "status": ending.status() });
     match ending {
-        Ending::Completed(output) => body["output"] = to_json(&output)?,
+        Ending::Completed(output) => {
+            let output = (group.kind.reply_to_json)(OUTPUT)(&output)?;
+            let body = format!(r#"{{"output":{output},"status":{}}}"#, body["status"]);
+            return Ok(HttpResponse::Ok().content_type(ContentType::json()).body(body));
+        }
         Ending::Failed(error) => body["error"] = error.into(),
         Ending::Cancelled | Ending::Abandoned => {}
     }

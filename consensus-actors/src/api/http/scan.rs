@@ -9,10 +9,11 @@ use serde::Deserialize;
 
 use super::{Request, admin::roots, calls, deadline, levels, lookup, read_parameters};
 use crate::{
-    answers::{self, Keys},
+    answers::Keys,
     base::{
-        arguments::{Arguments, to_json},
+        arguments::Arguments,
         error::{Code, Error, Result},
+        json::ToJson,
         runtime::try_join_all,
     },
     group::{
@@ -52,7 +53,8 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     }
     let reach = Reach::of_scan(&plan.unread_range());
     plan.range.query = authorized_query(&request, &groups[0], reach, query, arguments)?;
-    answer_with_page(plan.run().await?, has_query, &session)
+    let to_json = has_query.then(|| (groups[0].kind.reply_to_json)(query));
+    answer_with_page(plan.run().await?, to_json, &session)
 }
 
 fn roots_of_family(node: &Shared, name: &str) -> Result<Vec<Arc<Group>>> {
@@ -94,7 +96,7 @@ pub(super) async fn delete_prefix(request: Request) -> Result<HttpResponse> {
     for Replied { session: token, .. } in try_join_all(deletes).await.map_err(partly_done)? {
         session.add_token(token);
     }
-    answer_with_page(page, false, &session)
+    answer_with_page(page, None, &session)
 }
 
 /// Checks that the caller may list the keys in `reach`, and may call the query `name` on them.
@@ -118,18 +120,16 @@ pub(super) fn authorized_query(
     Ok(Some(Bytes::copy_from_slice(&operation(&ask?)[EMPTY_KEY_BYTES..])))
 }
 
+/// Answers with the keys of a page. With `to_json`, each has the reply of a query.
 pub(super) fn answer_with_page(
     page: EncodedPage,
-    has_query: bool,
+    to_json: Option<ToJson>,
     session: &Past,
 ) -> Result<HttpResponse> {
-    let replies = if has_query {
-        Some(page.items.iter().map(|(_, reply)| to_json(reply)).collect::<Result<_>>()?)
-    } else {
-        None
-    };
+    let convert = |to_json: ToJson| page.items.iter().map(|(_, reply)| to_json(reply)).collect();
+    let replies: Option<Result<Vec<_>>> = to_json.map(convert);
     let keys = page.items.into_iter().map(|(key, _)| key).collect();
-    let answer = answers::to_json(&Keys { keys, replies, next: page.next });
+    let answer = Keys { keys, replies: replies.transpose()?, next: page.next };
     Ok(levels::ok_with_token(session.token()).json(answer))
 }
 

@@ -22,7 +22,7 @@ use consensus_core::{
     effects::{Item, Kind, Start},
     eventual::Level,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use super::{
@@ -30,8 +30,9 @@ use super::{
 };
 use crate::{
     base::{
-        arguments::{Arguments, to_json},
+        arguments::Arguments,
         error::{Code, Error, Result},
+        json::{self, ToJson},
     },
     group::{
         calls::session::Past,
@@ -86,7 +87,7 @@ impl<T> From<Watch<T>> for EventStream<T> {
 ///
 /// # Errors
 /// Those of the subscription, and [`Code::ForeignToken`] for an invalid cursor.
-pub async fn server_sent_events<T>(
+pub async fn server_sent_events<T: Serialize + DeserializeOwned>(
     request: &HttpRequest,
     events: impl Into<EventStream<T>>,
 ) -> Result<HttpResponse> {
@@ -100,7 +101,7 @@ pub async fn server_sent_events<T>(
     };
     let admitted = request.clone();
     let check = Box::new(move || user_routes::check_role_again(&admitted));
-    respond(request, stream, check, Past::new(None))
+    respond(request, stream, json::typed::<T>, check, Past::new(None))
 }
 
 pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpResponse> {
@@ -131,7 +132,9 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
         Topic::Events(key.map(str::to_owned)),
     );
     begin_after(&mut plan, &request.http, parameters.last().map(|(_, cursor)| &**cursor))?;
-    respond(&request.http, plan.open().await?, check, Past::new(None))
+    let to_json =
+        groups[0].kind.event_type.map_or(json::untyped as ToJson, |events| events.to_json);
+    respond(&request.http, plan.open().await?, to_json, check, Past::new(None))
 }
 
 pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResponse> {
@@ -151,8 +154,9 @@ pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResp
     }
     let session = levels::session(&request.http)?;
     let plan = watch_plan(query.in_session(&session))?;
+    let to_json = (group.kind.reply_to_json)(name);
     let check = authorize_reader(&request, group, name, state)?;
-    respond(&request.http, plan.open().await?, check, session)
+    respond(&request.http, plan.open().await?, to_json, check, session)
 }
 
 /// Checks that the caller may read. Returns the function that does so again.
@@ -200,12 +204,14 @@ fn last_event_id(request: &HttpRequest) -> Result<Option<&str>> {
 fn respond(
     request: &HttpRequest,
     stream: Subscription,
+    to_json: ToJson,
     check: Check,
     session: Arc<Past>,
 ) -> Result<HttpResponse> {
     let mut body = EventBody {
         is_watch: stream.is_watch(),
         stream: Some(stream),
+        to_json,
         session,
         check,
         checked_at: Instant::now(),
@@ -271,6 +277,7 @@ struct EventBody {
     /// `None` after an error, and in the answer to `HEAD`.
     stream: Option<Subscription>,
     is_watch: bool,
+    to_json: ToJson,
     /// If a watch belongs to a session, each answer has that session's next token.
     session: Arc<Past>,
     check: Check,
@@ -287,20 +294,21 @@ impl EventBody {
             (self.check)()?;
         }
         let (kind, data) = match item {
-            None => ("event: progress\n", json!({})),
+            None => ("event: progress\n", "{}".to_owned()),
             Some(answer) if self.is_watch => {
-                let mut data = json!({ "reply": to_json(answer.value())? });
-                if let Some(token) = self.session.required_token() {
-                    data["token"] = token.to_string().into();
-                }
-                ("", data)
-            }
-            Some(event) if event.kind() == Kind::Deletion => {
-                ("event: deleted\n", json!({ "key": event.key_text(), "time": event.time() }))
+                let reply = (self.to_json)(answer.value())?;
+                let token = self.session.required_token();
+                let token = token.map(|token| format!(r#","token":"{token}""#)).unwrap_or_default();
+                ("", format!(r#"{{"reply":{reply}{token}}}"#))
             }
             Some(event) => {
-                let value = to_json(event.value())?;
-                ("", json!({ "key": event.key_text(), "time": event.time(), "value": value }))
+                let origin =
+                    format!(r#""key":{},"time":{}"#, json!(event.key_text()), event.time().0);
+                if event.kind() == Kind::Deletion {
+                    ("event: deleted\n", format!("{{{origin}}}"))
+                } else {
+                    ("", format!(r#"{{{origin},"value":{}}}"#, (self.to_json)(event.value())?))
+                }
             }
         };
         if !self.is_watch

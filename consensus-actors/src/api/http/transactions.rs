@@ -15,7 +15,6 @@ use consensus_core::{
     transaction::{Answer, Decision, TransactionCommand, TransactionId},
 };
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 
 use super::{Request, deadline, header, levels, ok, read_parameters};
 use crate::{
@@ -132,15 +131,17 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     let is_transitional = transitional_scope.is_some();
     let scope_name = scope.or(transitional_scope);
     let mut scope = None;
+    let mut conversions = Vec::with_capacity(calls.len());
     let mut planned = Vec::with_capacity(calls.len());
     for (position, requested) in calls.into_iter().enumerate() {
         let is_for_scope = scope_name.as_ref().is_some_and(|name| requested.is_for(name));
-        let call = plan_call(&node, &caller, requested)
+        let (call, to_json) = plan_call(&node, &caller, requested)
             .map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?;
         if is_for_scope && call.is_command() {
             scope = Some(Scope { call: position, is_transitional });
         }
         planned.push(call);
+        conversions.push(to_json);
     }
     if let Some(name) = scope_name.filter(|_| scope.is_none()) {
         return Err(unchanged_scope().with_prefix(&format!(
@@ -152,9 +153,10 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     let timeout = timeout.map(|timeout| timeout.into_duration()).transpose()?;
     let timeout = timeout.or(deadline(&http)?);
     let home = transactions::Home::Node(Arc::clone(&node.transactions));
-    let replies = transactions::run(home, planned, key, timeout).await?;
-    let replies: Vec<Value> =
-        replies.iter().map(|reply| arguments::to_json(reply)).collect::<Result<_>>()?;
+    let replies = transactions::run(home, planned, key, timeout).await;
+    let replies = replies.map_err(|error| error.with_reply_types(&conversions))?;
+    let converted = replies.iter().zip(conversions).map(|(reply, to_json)| to_json(reply));
+    let replies = converted.collect::<Result<Vec<_>>>()?;
     let token = Arc::new(SessionToken::of_several_logs());
     Ok(levels::ok_with_token(Some(token)).json(Replies { replies }))
 }
@@ -163,7 +165,7 @@ fn plan_call(
     node: &Shared,
     caller: &Principal,
     requested: CallInTransaction<'_>,
-) -> Result<PlannedCall> {
+) -> Result<(PlannedCall, json::ToJson)> {
     let state = requested.key.as_deref();
     let names = requested.arguments.keys().chain(requested.texts.keys()).map(String::as_str);
     arguments::check_names(names.collect())
@@ -179,7 +181,8 @@ fn plan_call(
         group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
     let intent = Intent::new(&requested.call, is_command, Reach::of_key(state));
     authorize(node, caller, &group, &intent)?;
-    Ok(PlannedCall::Group { ask: group.transaction_call(named)?, sink: group.sink() })
+    let call = PlannedCall::Group { ask: group.transaction_call(named)?, sink: group.sink() };
+    Ok((call, (group.kind.reply_to_json)(&requested.call)))
 }
 
 /// A transaction is usually finished within this time, and not listed before that.

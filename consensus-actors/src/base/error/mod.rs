@@ -32,6 +32,8 @@ pub struct Error {
     message: String,
     /// The call that has refused a transaction, and its reply.
     refusal: Option<Box<(usize, Bytes)>>,
+    /// That reply as JSON, once its type is known.
+    refusal_json: Option<Box<str>>,
     /// The HTTP status, if the application has chosen one.
     status: Option<StatusCode>,
 }
@@ -41,7 +43,7 @@ impl Error {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         let outcome = Outcome::NotApplied;
         let message = message.into();
-        Self { code, outcome, message, refusal: None, status: None }
+        Self { code, outcome, message, refusal: None, refusal_json: None, status: None }
     }
 
     /// Creates an error of the application, to return from `main` or from the handler of a route.
@@ -232,7 +234,7 @@ impl Error {
             }
             _ => (Code::Deadline, error.to_string()),
         };
-        Self { code, outcome, message, refusal: None, status: None }
+        Self { code, outcome, message, refusal: None, refusal_json: None, status: None }
     }
 
     pub(crate) fn describe_rejection(rejection: Rejection) -> (Code, String) {
@@ -320,6 +322,8 @@ pub(crate) struct ErrorFields {
     outcome: Outcome,
     message: String,
     refusal: Option<Box<(usize, Bytes)>>,
+    #[serde(skip)]
+    refusal_json: Option<Box<str>>,
     #[serde(skip)]
     status: Option<StatusCode>,
 }

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use consensus_core::{Outcome, msgpack::read_value, replica::Rejection};
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::value::RawValue;
 
 use super::{Code, Error};
-use crate::base::arguments;
+use crate::base::json::{ToJson, untyped};
 
 impl Error {
     /// Returns the error for a transaction with two branches of one service.
@@ -16,16 +17,20 @@ impl Error {
     }
 
     /// Returns the error for a transaction that a call has refused with this reply.
-    pub(crate) fn refused(call: usize, reply: Bytes) -> Self {
-        let shown = arguments::to_json(&reply).ok();
-        let shown = shown.as_ref().map(|reply| reply.get("Err").unwrap_or(reply).to_string());
+    pub(crate) fn refused(call: usize, reply: Bytes, to_json: ToJson) -> Self {
+        let json = to_json(&reply).ok();
+        let shown = json.as_deref().map(|json| {
+            let reason =
+                json.get().strip_prefix(r#"{"Err":"#).and_then(|rest| rest.strip_suffix('}'));
+            reason.unwrap_or_else(|| json.get())
+        });
         let message = format!(
             "the transaction is aborted, because its call {} was refused: {}",
             call + 1,
-            shown.unwrap_or_else(|| "its reply cannot be shown".to_owned())
+            shown.unwrap_or("its reply cannot be shown")
         );
         let refusal = Some(Box::new((call, reply)));
-        Self { refusal, ..Self::new(Code::Refused, message) }
+        Self { refusal, refusal_json: json.map(Into::into), ..Self::new(Code::Refused, message) }
     }
 
     /// Returns the error for a transaction with a call that has no reply.
@@ -92,9 +97,19 @@ impl Error {
     }
 
     /// Returns the reply that has refused the transaction, as JSON.
-    pub(crate) fn refusal_json(&self) -> serde_json::Value {
-        let reply = self.refusal.as_deref().map(|(_, reply)| arguments::to_json(reply));
-        reply.and_then(Result::ok).unwrap_or_default()
+    pub(crate) fn refusal_json(&self) -> Option<Box<RawValue>> {
+        let (_, reply) = self.refusal.as_deref()?;
+        match &self.refusal_json {
+            Some(json) => RawValue::from_string(json.to_string()).ok(),
+            None => untyped(reply).ok(),
+        }
+    }
+
+    /// Shows a refusal with the type of its call's reply. `to_json` has an item for each call.
+    pub(crate) fn with_reply_types(self, to_json: &[ToJson]) -> Self {
+        let Some((call, reply)) = self.refusal.as_deref() else { return self };
+        let Some(to_json) = to_json.get(*call) else { return self };
+        Self::refused(*call, reply.clone(), *to_json)
     }
 }
 

@@ -179,7 +179,7 @@ fn write_file(path: &DiskPath, segment: &Segment) -> io::Result<u64> {
         segment.iter().try_for_each(|entries| out.put(&Part::Entries(entries.clone())))
     })?;
     path.parent().create_directory()?;
-    path.open(Open::CreatePrivate)?.write_at(0, &content)?;
+    path.open(Open::Create)?.write_at(0, &content)?;
     Ok(content.len() as u64)
 }
 

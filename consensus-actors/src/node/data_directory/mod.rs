@@ -7,6 +7,7 @@
 //! says so before the first record is written. So a node whose journal is gone does not start.
 
 pub(crate) mod family_file;
+pub(crate) mod founding;
 pub(crate) mod identity_file;
 pub(crate) mod missing_journal;
 pub(crate) mod open_journal;
@@ -33,6 +34,7 @@ use crate::{
     surroundings::{
         DiskPath, Surroundings,
         disk::{File, Lock},
+        system_disk::make_private,
     },
 };
 use identity_file::{IdentityFile, JournalState, SavedPeer, StoredSettings};
@@ -62,7 +64,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// [`Code::DirectoryInUse`], [`Code::OtherCluster`], [`Code::OtherNode`], [`Code::Disk`], and
-    /// [`Code::Config`] for other founders than it was made for.
+    /// [`Code::Config`] for other founders than it was made for, or an empty one without a mark.
     pub(super) fn open(
         settings: &Settings,
         surroundings: &Surroundings,
@@ -73,6 +75,7 @@ impl DataDirectory {
             let message = format!("cannot use the data directory {}: {error}", path.display());
             Error::new(Code::Disk, message)
         };
+        founding::check(settings, path)?;
         path.create_directory().map_err(failed)?;
         let lock = path.join("lock").open_or_create().map_err(failed)?;
         if !lock.try_lock(Lock::Exclusive).map_err(failed)? {
@@ -129,6 +132,8 @@ impl DataDirectory {
         if found.as_ref() != Some(&identity_file) {
             replace_vital_json(path, IDENTITY, &identity_file).map_err(failed)?;
         }
+        founding::unmark(path).map_err(failed)?;
+        make_content_private(path);
         keep_reserve_for(path, IDENTITY);
         let shared = IdentityStore {
             path: path.clone(),
@@ -233,6 +238,20 @@ impl Store for DataDirectory {
     fn try_allow_chained_rows(&self, is_due: bool) -> bool {
         let is_recorded = lock(&self.shared.identity_file).has_chained_rows();
         is_recorded || (is_due && self.shared.change(IdentityFile::set_has_chained_rows).is_ok())
+    }
+}
+
+/// Closes a directory of 0.1.4 or earlier to the other users of the machine. The directory itself
+/// stays as it is, since it may be a volume's root that belongs to another user.
+fn make_content_private(directory: &DiskPath) {
+    if !directory.is_local() {
+        return;
+    }
+    for name in directory.list().unwrap_or_default() {
+        let path = directory.join(name);
+        if let Err(error) = make_private(path.path()) {
+            tracing::warn!(%error, "other users can read {}; give it to this user", path.display());
+        }
     }
 }
 

@@ -92,6 +92,10 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
         has_unchecked_keys: node.identity.auth.as_deref().is_some_and(PeerAuth::has_unchecked_keys),
         clock_error_max_ms: node.settings.current().get(&CLOCK_ERROR_MAX).as_millis() as u64,
         settings: compared_settings(node),
+        unused_settings: match node.catalog.is_starting() {
+            true => Vec::new(),
+            false => node.catalog.unused_settings(&node.settings),
+        },
         program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
     });
     status

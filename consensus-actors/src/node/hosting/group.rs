@@ -176,6 +176,9 @@ impl HostingPlan {
             }
             let layers = layers?;
             shared.catalog.stop_if_wanted(&name, kind).await;
+            if let Some(overflow) = kind.overflow {
+                super::overflow_checks::check(&name, overflow)?;
+            }
             let _hosting = shared.catalog.begin_hosting();
             changed_settings::adopt(&shared, &name, &layers).await?;
             let host = Host {

@@ -7,6 +7,7 @@ mod first_files;
 pub(crate) mod group;
 pub(crate) mod group_config;
 pub(crate) mod node_actor;
+mod overflow_checks;
 mod protocol_filter;
 pub(crate) mod quorums;
 mod start_eventual;

@@ -500,13 +500,13 @@ fn snapshot_disks(data: DiskPath) -> SnapshotDisks {
     })
 }
 
-fn bind_http(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn bind_http(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
-fn bind_error(address: SocketAddr, what: &str, error: &io::Error) -> Error {
+pub(crate) fn bind_error(address: SocketAddr, what: &str, error: &io::Error) -> Error {
     let hint = match error.kind() {
         io::ErrorKind::AddrInUse => "another process listens there; stop it or use another port",
         _ => "choose an address of this machine",

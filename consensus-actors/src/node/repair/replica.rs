@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use crate::{
-    base::{arguments::to_json, known_bugs::KnownBug},
+    base::{json::to_value, known_bugs::KnownBug},
     group::{
         hosted::{Group, HostedType},
         replica::ReplicaHost,
@@ -236,7 +236,7 @@ impl Reader {
 
     fn fields(&self, replica: Inspection<'_>, key: &str) -> Fields {
         let encoded = replica.encode(key, SHOWN_BYTES_MAX).ok();
-        let Some(mut state) = encoded.and_then(|encoded| to_json(&encoded).ok()) else {
+        let Some(mut state) = encoded.and_then(|encoded| to_value(&encoded).ok()) else {
             return Some(SortedMap::new());
         };
         if self.kind.has_keys {

@@ -33,7 +33,7 @@ use crate::{
 use format::{Header, Part, Reader, Writer};
 use spans::Sharded;
 
-const DIRECTORY: &str = "seed";
+pub(in crate::node) const DIRECTORY: &str = "seed";
 const MANIFEST: &str = "seed.json";
 const DECISIONS: &str = "decisions";
 const FORMAT: u32 = 1;
@@ -288,7 +288,7 @@ fn write_parts(
     path: &DiskPath,
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut file = path.open_cursor(Open::CreatePrivate)?;
+    let mut file = path.open_cursor(Open::Create)?;
     write_all_parts(&mut file, write)?;
     file.sync()?;
     check_parts(path.open_cursor(Open::Read)?)

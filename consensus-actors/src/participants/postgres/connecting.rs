@@ -127,12 +127,6 @@ impl Connecting {
         self
     }
 
-    /// The former name of [`Self::lock_timeout`].
-    #[deprecated(note = "renamed to `lock_timeout`")]
-    pub fn patience(self, timeout: Duration) -> Self {
-        self.lock_timeout(timeout)
-    }
-
     /// Sets how long a transaction may be idle before the server ends its session, 10 s by default.
     /// Without this limit, a node that was suspended, or whose machine has failed, would keep its
     /// locks. The limit does not apply to prepared transactions.

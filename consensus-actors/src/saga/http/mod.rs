@@ -59,11 +59,6 @@
 
 use serde::de::DeserializeOwned;
 
-#[deprecated(note = "renamed to `OnceService`")]
-pub use self::OnceService as Carrying;
-#[deprecated(note = "renamed to `StepOutput`")]
-pub use self::StepOutput as Brought;
-
 mod calling;
 mod once;
 mod once_service;

@@ -151,13 +151,6 @@ impl Barrier {
         self
     }
 
-    /// The former name of [`Self::lock_timeout`].
-    #[deprecated(note = "renamed to `lock_timeout`")]
-    #[must_use]
-    pub fn patience(self, timeout: Duration) -> Self {
-        self.lock_timeout(timeout)
-    }
-
     /// Sets how long a transaction may be idle before the server ends its session, 10 s by default.
     /// Without this limit, a program that was suspended, or whose machine has failed, would block
     /// the next executor. Choose more than the longest time that an effect waits for anything but

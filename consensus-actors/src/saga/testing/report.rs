@@ -113,12 +113,6 @@ impl Broken {
     pub fn event_log(&self) -> &[String] {
         &self.event_log
     }
-
-    /// The former name of [`Self::event_log`].
-    #[deprecated(note = "renamed to `event_log`")]
-    pub fn story(&self) -> &[String] {
-        self.event_log()
-    }
 }
 
 impl fmt::Display for Broken {

@@ -4,11 +4,12 @@
 use std::{
     fs::{self, File, OpenOptions},
     io,
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
 use super::{sequential::SequentialWriter, spare::Spare};
-use crate::base::descriptors;
+use crate::{base::descriptors, surroundings::system_disk::PRIVATE_FILE};
 
 /// The journal's directory in the file system of this machine.
 pub(super) struct LocalFiles {
@@ -67,7 +68,7 @@ impl LocalFiles {
     /// others, so it is bypassed.
     #[cfg(target_os = "linux")]
     pub(super) fn is_on_device(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<bool> {
-        use std::os::unix::fs::{FileExt, OpenOptionsExt};
+        use std::os::unix::fs::FileExt;
 
         // Such a read needs whole blocks, both in the file and in memory.
         const BLOCK: usize = 4 << 10;
@@ -103,9 +104,9 @@ impl LocalFiles {
 
 /// Creates a file of `length` that has no space on the disk yet. An existing file is replaced.
 pub(super) fn create_sparse(path: &Path, length: u64) -> io::Result<File> {
-    let file = descriptors::open(|| {
-        OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
-    })?;
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(true).mode(PRIVATE_FILE);
+    let file = descriptors::open(|| options.open(path))?;
     file.set_len(length)?;
     Ok(file)
 }

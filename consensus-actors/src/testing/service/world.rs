@@ -240,7 +240,7 @@ impl World {
 
     fn launch(&self, id: u64) -> Option<Process> {
         let options = &self.plan.options;
-        let mut builder = (options.configure)(Node::builder());
+        let mut builder = (options.configure)(Node::builder().found_if_empty());
         builder = builder.cluster("simulated").listen(address(id).to_string());
         for node in self.nodes() {
             builder = builder.peer(node, address(node).to_string());

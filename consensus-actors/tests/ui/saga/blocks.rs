@@ -1,12 +1,12 @@
-use consensus_actors::{prelude::*, saga::Outcome};
+use consensus_actors::{prelude::*, saga::StepOutcome};
 
 #[derive(Clone, Serialize, Deserialize)]
 struct PlaceOrder;
 
 #[saga]
 impl PlaceOrder {
-    async fn reserve(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn reserve(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 
@@ -16,8 +16,8 @@ struct Generic<T>(T);
 #[saga]
 impl<T> Generic<T> {
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn reserve(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 
@@ -35,8 +35,8 @@ struct Outside;
 
 impl Outside {
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn reserve(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, SagaCx, Undo},
+    saga::{StepOutcome, SagaCx, Undo},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -12,8 +12,8 @@ struct Plain;
 #[saga]
 impl Plain {
     #[step(undo = release)]
-    async fn reserve(&self, cx: &SagaCx) -> Outcome<u32> {
-        Outcome::Done(cx.attempt())
+    async fn reserve(&self, cx: &SagaCx) -> StepOutcome<u32> {
+        StepOutcome::Done(cx.attempt())
     }
 
     async fn release(&self, reserve: Option<&u32>) -> Undo {
@@ -25,11 +25,11 @@ impl Plain {
 #[saga]
 impl PlaceOrder {
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<()> {
+    async fn reserve(&self) -> StepOutcome<()> {
         let here = std::rc::Rc::new(1);
         std::future::ready(()).await;
         drop(here);
-        Outcome::Done(())
+        StepOutcome::Done(())
     }
 }
 

@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, Undo},
+    saga::{StepOutcome, Undo},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -9,13 +9,13 @@ struct PlaceOrder;
 #[saga]
 impl PlaceOrder {
     #[step]
-    async fn reserve(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn reserve(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     #[step(undo = refund, no_effect)]
-    async fn charge(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn charge(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     async fn refund(&self) -> Undo {
@@ -23,8 +23,8 @@ impl PlaceOrder {
     }
 
     #[step(pivot, undo = refund)]
-    async fn ship(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn ship(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 }
 

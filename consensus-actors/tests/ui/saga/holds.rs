@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{LockKeys, Outcome},
+    saga::{LockKeys, StepOutcome},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -13,8 +13,8 @@ impl PlaceOrder {
     }
 
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn reserve(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 }
 
@@ -28,8 +28,8 @@ impl Pay {
     }
 
     #[step(no_effect)]
-    async fn charge(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn charge(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 }
 
@@ -43,8 +43,8 @@ impl Ship {
     }
 
     #[step(no_effect)]
-    async fn book(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn book(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 }
 

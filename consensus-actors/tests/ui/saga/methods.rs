@@ -1,4 +1,4 @@
-use consensus_actors::{prelude::*, saga::Outcome};
+use consensus_actors::{prelude::*, saga::StepOutcome};
 
 #[derive(Clone, Serialize, Deserialize)]
 struct PlaceOrder;
@@ -9,15 +9,15 @@ impl PlaceOrder {
     fn reserve(&mut self) {}
 
     #[step(no_effect)]
-    async fn charge<T>(_: T) -> Outcome<()> {
-        Outcome::Done(())
+    async fn charge<T>(_: T) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[cfg(unix)]
     #[step(no_effect)]
     #[step(pivot)]
-    async fn ship(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn ship(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

@@ -1,4 +1,4 @@
-use consensus_actors::{prelude::*, saga::Outcome};
+use consensus_actors::{prelude::*, saga::StepOutcome};
 
 #[derive(Clone, Serialize, Deserialize)]
 struct PlaceOrder;
@@ -6,18 +6,18 @@ struct PlaceOrder;
 #[saga(nmae = "order", version = 0, deadline = "2 moments", lock = 3)]
 impl PlaceOrder {
     #[step(no_efect, no_effect, timeout = "0s", retry(max = 0, backof = "1s"))]
-    async fn reserve(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn reserve(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(no_effect, timeout = "5x", retry(backoff = "1s"), name = "re serve", after)]
-    async fn charge(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn charge(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(no_effect, retry(backoff = "2s..1s"))]
-    async fn ship(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn ship(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, Undo},
+    saga::{StepOutcome, Undo},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -9,23 +9,23 @@ struct PlaceOrder;
 #[saga]
 impl PlaceOrder {
     #[step(retriable)]
-    async fn greet(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn greet(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(pivot)]
-    async fn ship(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn ship(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(pivot)]
-    async fn bill(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn bill(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(undo = unmail)]
-    async fn mail(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn mail(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     async fn unmail(&self) -> Undo {
@@ -33,8 +33,8 @@ impl PlaceOrder {
     }
 
     #[step(no_effect)]
-    async fn look(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn look(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

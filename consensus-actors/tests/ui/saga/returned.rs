@@ -1,4 +1,4 @@
-use consensus_actors::{prelude::*, saga::Outcome};
+use consensus_actors::{prelude::*, saga::StepOutcome};
 
 #[derive(Clone, Serialize, Deserialize)]
 struct PlaceOrder;
@@ -26,8 +26,8 @@ impl Other {
     }
 
     #[step(no_effect)]
-    async fn look(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn look(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

@@ -1,4 +1,4 @@
-use consensus_actors::{prelude::*, saga::Outcome};
+use consensus_actors::{prelude::*, saga::StepOutcome};
 
 #[derive(Clone, Serialize, Deserialize)]
 struct PlaceOrder;
@@ -6,13 +6,13 @@ struct PlaceOrder;
 #[saga]
 impl PlaceOrder {
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn reserve(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<()> {
-        Outcome::Done(())
+    async fn reserve(&self) -> StepOutcome<()> {
+        StepOutcome::Done(())
     }
 }
 

@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, Undo},
+    saga::{StepOutcome, Undo},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -9,18 +9,18 @@ struct PlaceOrder;
 #[saga]
 impl PlaceOrder {
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<String> {
-        Outcome::Done(String::new())
+    async fn reserve(&self) -> StepOutcome<String> {
+        StepOutcome::Done(String::new())
     }
 
     #[step(no_effect)]
-    async fn charge(&self, reserve: &u64) -> Outcome<u32> {
-        Outcome::Done(*reserve as u32)
+    async fn charge(&self, reserve: &u64) -> StepOutcome<u32> {
+        StepOutcome::Done(*reserve as u32)
     }
 
     #[step(undo = unload)]
-    async fn load(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn load(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     async fn unload(&self, load: Option<&u64>) -> Undo {

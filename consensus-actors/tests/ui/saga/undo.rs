@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, Undo},
+    saga::{StepOutcome, Undo},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -9,18 +9,18 @@ struct PlaceOrder;
 #[saga]
 impl PlaceOrder {
     #[step(undo = relase)]
-    async fn reserve(&self) -> Outcome<u32, String> {
-        Outcome::Done(1)
+    async fn reserve(&self) -> StepOutcome<u32, String> {
+        StepOutcome::Done(1)
     }
 
     #[step(undo = reserve)]
-    async fn charge(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn charge(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     #[step(undo = unload, after(reserve))]
-    async fn load(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn load(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     fn unload(load: &u32, charge: Option<&u32>, reserve: Option<u32>) {

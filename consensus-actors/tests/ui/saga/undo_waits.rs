@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, Undo},
+    saga::{StepOutcome, Undo},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -9,13 +9,13 @@ struct PlaceOrder;
 #[saga]
 impl PlaceOrder {
     #[step(no_effect)]
-    async fn reserve(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn reserve(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     #[step(undo = refund)]
-    async fn charge(&self) -> Outcome<u32> {
-        Outcome::Done(1)
+    async fn charge(&self) -> StepOutcome<u32> {
+        StepOutcome::Done(1)
     }
 
     async fn refund(&self, charge: Option<&u32>, reserve: &u32) -> Undo {

@@ -245,12 +245,6 @@ impl Config {
         self.catch_up_bytes
     }
 
-    /// The former name of [`Self::catch_up_bytes`].
-    #[deprecated(note = "renamed to `catch_up_bytes`")]
-    pub fn fed_bytes(&self) -> usize {
-        self.catch_up_bytes()
-    }
-
     /// Tells whether this known bug is switched on.
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.bugs.has(mutant)
@@ -478,13 +472,6 @@ impl Builder {
     pub fn catch_up_bytes(mut self, bytes: usize) -> Self {
         self.config.catch_up_bytes = bytes;
         self
-    }
-
-    /// The former name of [`Self::catch_up_bytes`].
-    #[deprecated(note = "renamed to `catch_up_bytes`")]
-    #[must_use]
-    pub fn fed_bytes(self, bytes: usize) -> Self {
-        self.catch_up_bytes(bytes)
     }
 
     /// Switches a known bug on, for tests that must find it.

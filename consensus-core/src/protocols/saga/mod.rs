@@ -51,19 +51,11 @@ pub use ledger::{AppendError, Ledger};
 pub(crate) use mutant::Mutant;
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
-#[allow(deprecated, reason = "the former name")]
-pub use nested::Families;
 pub use nested::{NestedSagas, Parent, Start, StartError};
 pub use pending_requests::{Phase, UnderWay};
 pub use planner::Saga;
 pub use record::{Age, Entry, Epoch, Order, Place, Reason, Record, Seq};
 pub use retry::Retry;
-#[allow(deprecated, reason = "the former name")]
-pub use state::Course;
 pub use state::{
     Contradiction, Direction, OrderError, RESUMES_MAX, Standing, State, StepState, Verdict,
 };
-
-// The former name. A type alias would not allow `use Outcome::*`.
-#[doc(no_inline)]
-pub use self::AttemptOutcome as Outcome;

@@ -100,10 +100,6 @@ struct Waiting {
     parent: Option<EffectKey>,
 }
 
-/// The former name of [`NestedSagas`].
-#[deprecated(note = "renamed to `NestedSagas`")]
-pub type Families = NestedSagas;
-
 /// The nesting of sagas, the keys that they hold, and the sagas that wait for keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NestedSagas {

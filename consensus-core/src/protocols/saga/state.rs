@@ -50,10 +50,6 @@ pub struct StepState {
     outcome_unknown: bool,
 }
 
-/// The former name of [`Direction`].
-#[deprecated(note = "renamed to `Direction`")]
-pub type Course = Direction;
-
 /// The direction in which a saga proceeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Direction {

@@ -5,4 +5,3 @@ pub(crate) mod fault;
 pub(crate) mod incident;
 pub(crate) mod log;
 pub(crate) mod random;
-pub(crate) mod setup;

@@ -28,9 +28,6 @@ pub(crate) use timer_rows::TimerHead;
 pub(crate) use timers::Timers;
 
 pub use super::items::{Emits, Item, ItemList, Kind, Limit, NAME_BYTES_MAX, Options, PAGE_LIMIT};
-// The former paths of these items.
-#[doc(no_inline)]
-pub use super::scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
 
 /// The first version of the framework in which groups have effects.
 pub const EFFECTS_FROM: u32 = 5;

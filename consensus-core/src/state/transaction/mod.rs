@@ -76,8 +76,6 @@ pub use recovery::{Action, Heuristic, Recovery, TIME_LIMIT};
 pub(crate) use table::{Blocked, TransactionTable};
 pub use table::{UNFINISHED_MAX, Unfinished, WaitsFor};
 
-#[deprecated(note = "renamed to `TIME_LIMIT`")]
-pub use self::TIME_LIMIT as PATIENCE;
 pub use super::{
     parts::Parts,
     request::Call,

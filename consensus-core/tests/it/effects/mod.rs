@@ -9,9 +9,10 @@ mod sinks;
 use consensus_core::{
     GroupId, Index,
     client::{Ask, CallError},
-    effects::{DEAD_LETTERS_LIMIT, EffectCommand, EffectQuery, KeyPage, KeyRange, Kind, Start},
+    effects::{DEAD_LETTERS_LIMIT, EffectCommand, EffectQuery, Kind, Start},
     msgpack::read_value,
     replica::Rejection,
+    scan::{KeyPage, KeyRange},
     server::Input,
     transaction::Decision::{Abort, Commit},
 };

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use consensus_core::{
+    LogProtocol,
     colocated_roles::ColocatedRoles,
     multi_paxos::Role,
     replica::Rejection,
-    sim::{
-        Counts, Ended, Fault, Faults, Plan, Profile, Report, Simulated, Store, StoreWorkload, run,
-    },
+    sim::{Counts, Ended, Fault, Faults, Plan, Profile, Report, Store, StoreWorkload, run},
 };
 
 type MultiPaxos = ColocatedRoles<Role>;

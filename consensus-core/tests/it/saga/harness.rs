@@ -7,9 +7,9 @@ use bytes::Bytes;
 use consensus_core::{
     Time,
     saga::{
-        Admission, Age, Answer, AppendError, Barrier, Call, Class, Contradiction, CoordinatorId,
-        Effect, EffectKey, Entry, Epoch, Event, Graph, Ledger, Op, Order, OrderError, Outcome,
-        Place, Request, Retry, Saga, SagaId, Seq, Standing, Step, StepId, Verdict,
+        Admission, Age, Answer, AppendError, AttemptOutcome, Barrier, Call, Class, Contradiction,
+        CoordinatorId, Effect, EffectKey, Entry, Epoch, Event, Graph, Ledger, Op, Order,
+        OrderError, Place, Request, Retry, Saga, SagaId, Seq, Standing, Step, StepId, Verdict,
     },
 };
 
@@ -170,7 +170,7 @@ impl Harness {
 
     /// Delivers a request to the participant, which executes it, or rejects it if `rejects`.
     /// Returns the outcome.
-    pub(crate) fn deliver(&mut self, call: &Call, rejects: bool) -> Outcome {
+    pub(crate) fn deliver(&mut self, call: &Call, rejects: bool) -> AttemptOutcome {
         match self.barrier.admit(request(call.key, call.epoch)) {
             Admission::Run(_) => {
                 let answer = if rejects {
@@ -184,11 +184,13 @@ impl Harness {
                 outcome(answer)
             }
             Admission::Replay(answer) => outcome(answer),
-            Admission::Busy | Admission::Sealed | Admission::Stale { .. } => Outcome::Unknown,
+            Admission::Busy | Admission::Sealed | Admission::Stale { .. } => {
+                AttemptOutcome::Unknown
+            }
         }
     }
 
-    pub(crate) fn reply(&mut self, call: &Call, outcome: Outcome) {
+    pub(crate) fn reply(&mut self, call: &Call, outcome: AttemptOutcome) {
         let Call { key, attempt, .. } = *call;
         self.step(Event::Replied { key, attempt, outcome });
     }
@@ -212,7 +214,7 @@ impl Harness {
     /// Reports the outcome of a request as unknown, without delivering it.
     pub(crate) fn lose(&mut self, what: &str) {
         let call = self.pick(what);
-        self.reply(&call, Outcome::Unknown);
+        self.reply(&call, AttemptOutcome::Unknown);
         self.append();
     }
 
@@ -314,9 +316,9 @@ impl Harness {
     }
 }
 
-fn outcome(answer: Answer) -> Outcome {
+fn outcome(answer: Answer) -> AttemptOutcome {
     match answer {
-        Answer::Done(output) => Outcome::Done(output),
-        Answer::Rejected(cause) => Outcome::Rejected(cause),
+        Answer::Done(output) => AttemptOutcome::Done(output),
+        Answer::Rejected(cause) => AttemptOutcome::Rejected(cause),
     }
 }

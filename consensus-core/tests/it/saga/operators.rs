@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use consensus_core::saga::{
-    AppendError, Direction, Order, OrderError, Outcome, RESUMES_MAX, Reason, Record, Standing,
-    Verdict,
+    AppendError, AttemptOutcome, Direction, Order, OrderError, RESUMES_MAX, Reason, Record,
+    Standing, Verdict,
 };
 
 use super::{
@@ -164,7 +164,7 @@ pub(crate) fn cancelled_saga_requests_no_more_steps() {
     harness.append();
     assert_eq!(harness.requests(), ["undo a", "undo b"]);
     harness.play(&|_| false, None);
-    assert_eq!(harness.deliver(&late, false), Outcome::Unknown);
+    assert_eq!(harness.deliver(&late, false), AttemptOutcome::Unknown);
     assert_eq!((harness.effect("a"), harness.effect("b")), ((1, 1), (0, 0)));
 }
 

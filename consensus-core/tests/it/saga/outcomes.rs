@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_core::saga::{
-    Class, Op, Order, Outcome, Phase, Reason, Record, Standing, UnderWay, Verdict,
+    AttemptOutcome, Class, Op, Order, Phase, Reason, Record, Standing, UnderWay, Verdict,
 };
 
 use super::harness::{Harness, ID, TIMEOUT, graph, graph_within};
@@ -76,7 +76,7 @@ pub(crate) fn unknown_is_not_rejected() {
     harness.append();
     let call = harness.pick("a");
     harness.deliver(&call, false);
-    harness.reply(&call, Outcome::Unknown);
+    harness.reply(&call, AttemptOutcome::Unknown);
     harness.play(&|_| false, None);
     assert_eq!(harness.verdict, Some(Verdict::Completed));
     assert_eq!(harness.effect("a"), (1, 0));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus_core::saga::{
-    Admission, Age, Answer, AppendError, Barrier, CoordinatorId, EffectKey, Epoch, Heard, Op,
-    Outcome, Place, Recalled, Request, Row, SagaId, StepId, Verdict,
+    Admission, Age, Answer, AppendError, AttemptOutcome, Barrier, CoordinatorId, EffectKey, Epoch,
+    Heard, Op, Place, Recalled, Request, Row, SagaId, StepId, Verdict,
 };
 use rand_chacha::{
     ChaCha8Rng,
@@ -42,7 +42,7 @@ pub(crate) fn reply_lost_effect_once() {
     let call = harness.pick("a");
     let lost = harness.deliver(&call, false);
     assert_eq!(harness.deliver(&call, false), lost);
-    harness.reply(&call, Outcome::Unknown);
+    harness.reply(&call, AttemptOutcome::Unknown);
     harness.play(&|_| false, None);
     assert_eq!(harness.effect("a"), (1, 0));
     assert_eq!(harness.verdict, Some(Verdict::Completed));

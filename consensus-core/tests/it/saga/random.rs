@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_core::sim::{Fault, Faults, Plan, SAGA_FAULTS, SagaTally, sagas, sagas_told};
+use consensus_core::sim::{Fault, Faults, Plan, SAGA_FAULTS, SagaTally, sagas, sagas_with_tally};
 
 fn plan(faults: Faults) -> Plan {
     let plan = Plan::builder().operations(40).duration(Duration::from_secs(4)).faults(faults);
@@ -19,7 +19,7 @@ fn sagas_end_completed_or_undone_under_faults() {
     let mut all = [0; 7];
     let mut counts = consensus_core::sim::Counts::default();
     for seed in 0..400 {
-        let (report, tally) = sagas_told(&plan.with_seed(seed));
+        let (report, tally) = sagas_with_tally(&plan.with_seed(seed));
         assert_eq!(report.failure, None, "seed {seed}");
         counts.add(&report.counts);
         let SagaTally { completed, compensated, helped, refused, nested, waited, denied } = tally;
@@ -34,7 +34,7 @@ fn sagas_end_completed_or_undone_under_faults() {
 #[test]
 fn sagas_complete_without_faults() {
     for seed in 0..20 {
-        let (report, tally) = sagas_told(&plan(Faults::NONE).with_seed(seed));
+        let (report, tally) = sagas_with_tally(&plan(Faults::NONE).with_seed(seed));
         assert_eq!((report.failure, tally.completed), (None, 40 + tally.nested), "seed {seed}");
     }
 }

@@ -50,7 +50,9 @@ fn settings(cluster: String, data: &Path) -> Result<Settings> {
     layers.set(&HTTP, Address("127.0.0.1:0".to_owned()))?;
     // PBFT would need keys and further nodes.
     layers.set(&PROTOCOL, Protocol::Raft)?;
-    Settings::new(layers)
+    let mut settings = Settings::new(layers)?;
+    settings.founds_if_empty = true;
+    Ok(settings)
 }
 
 async fn run_until_hosted(

@@ -38,6 +38,11 @@ pub(super) enum Verb {
 // The verbs of both an application and `consensus`.
 #[derive(Debug, Subcommand)]
 pub(super) enum OperatorVerb {
+    /// Lets an empty data directory found a new cluster. Run it once for each initial node.
+    ///
+    /// Without it, a node with an empty directory waits, because its volume may not be mounted. So
+    /// it does not belong in a unit file or an init container.
+    Init(super::init::Init),
     /// Shows the state of the groups on a node.
     Status(Status),
     /// Shows the members of a cluster.

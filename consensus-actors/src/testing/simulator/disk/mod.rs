@@ -308,7 +308,7 @@ impl Disk for AttachedDisk {
     fn open(&self, path: &Path, mode: Open) -> io::Result<Box<dyn File>> {
         let inode = match mode {
             Open::Read | Open::Write => self.with(|inner| inner.files.find(path))?,
-            Open::Create | Open::CreatePrivate => self.change(path, |files| {
+            Open::Create => self.change(path, |files| {
                 let inode = files.find(path).or_else(|_| files.create(path, Kind::File))?;
                 files.set_length(inode, 0);
                 Ok(inode)

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, rc::Weak, time::Duration};
 
 use consensus_core::{
     Members, Membership, Status,
-    ranges::{Layout, Span},
     regions::{RegionMap, root_of},
+    spans::{Layout, Span},
 };
 use tokio::time::{Instant, sleep};
 

@@ -35,7 +35,7 @@ use crate::{
     config::{protocols::Protocol, sharding::Sharding},
     group::hosted::HostedType,
     replicated::client::Client,
-    saga::{Outcome, SagaCx, Sagas},
+    saga::{SagaCx, Sagas, StepOutcome},
     testing::virtual_time::name_list::NameList,
 };
 
@@ -301,10 +301,10 @@ pub(super) struct Errand {
 #[saga(version = 1)]
 impl Errand {
     #[step(pivot)]
-    async fn walk(&self, cx: &SagaCx) -> Outcome<()> {
+    async fn walk(&self, cx: &SagaCx) -> StepOutcome<()> {
         tokio::time::sleep(Duration::from_millis(300)).await;
         lock(cx.get::<SharedOutside>()).errands.insert(self.id);
-        Outcome::Done(())
+        StepOutcome::Done(())
     }
 }
 

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use consensus_actors::Code;
-use consensus_core::{GroupId, ranges::Phase};
+use consensus_core::{GroupId, spans::Phase};
 use tokio::time::{Instant, sleep};
 
 use super::{

@@ -314,7 +314,10 @@ impl Service {
 
     fn configure(&self, node: u64, setup: &Setup) -> NodeBuilder {
         let plan = &self.plan;
-        let mut builder = Node::builder().cluster(plan.cluster).listen(address(node).to_string());
+        let mut builder = Node::builder()
+            .found_if_empty()
+            .cluster(plan.cluster)
+            .listen(address(node).to_string());
         let founders = match setup.wrong_setting {
             Some(WrongSetting::Founders(founders)) => Some(founders),
             Some(_) | None => setup.join.is_empty().then_some(&self.founders[..]),

@@ -121,7 +121,7 @@ fn run_seeds(
 
 fn command_to_repeat(seed: u64) -> String {
     format!(
-        "NODE_SEEDS={seed} cargo test --profile search -p consensus-actors --lib whole_nodes_pass -- --nocapture"
+        "NODE_SEEDS={seed} cargo test --release -p consensus-actors --lib whole_nodes_pass -- --nocapture"
     )
 }
 

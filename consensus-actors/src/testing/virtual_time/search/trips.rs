@@ -18,8 +18,8 @@ use tokio::{
 use crate::{
     base::sync::lock,
     saga::{
-        BoxFuture, Class, EffectKey, Graph, Guard, Guarded, Op, Outcome, Request, Retry, Saga,
-        SagaCx, SagaDefinition, SagaId, Step, StepId, Undo,
+        BoxFuture, Class, EffectKey, Graph, Guard, Guarded, Op, Request, Retry, Saga, SagaCx,
+        SagaDefinition, SagaId, Step, StepId, StepOutcome, Undo,
     },
     testing::virtual_time::{machines::Machines, platform::spawn, random::Random},
 };
@@ -65,11 +65,11 @@ impl SagaDefinition for Trip {
         Graph::new(("trip", 1), Some(DEADLINE), steps).expect("the steps make a saga")
     }
 
-    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
+    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
         let refuses = self.refused == Some(step.0);
         Box::pin(async move {
             let reply = cx.get::<AgencyClient>().ask(cx.request(), refuses).await;
-            reply.map_or(Outcome::Unknown, Outcome::from).encoded()
+            reply.map_or(StepOutcome::Unknown, StepOutcome::from).encoded()
         })
     }
 
@@ -105,8 +105,8 @@ impl SagaDefinition for EmptySaga {
         Graph::new(("empty", 1), None, steps).expect("the steps make a saga")
     }
 
-    fn act<'a>(&'a self, step: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
-        Box::pin(async move { Outcome::<u16>::Done(step.0).encoded() })
+    fn act<'a>(&'a self, step: StepId, _: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
+        Box::pin(async move { StepOutcome::<u16>::Done(step.0).encoded() })
     }
 
     fn undo<'a>(&'a self, _: StepId, _: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {

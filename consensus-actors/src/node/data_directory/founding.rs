@@ -1,0 +1,70 @@
+//! The mark that lets an empty data directory found a cluster.
+//!
+//! A volume that is not mounted looks like a new directory. A majority of such nodes would serve
+//! an empty cluster, and accept writes. So a founder needs this mark, which `init` writes once, and
+//! which `identity.json` replaces at the first start.
+
+use std::io;
+
+use super::IDENTITY;
+use crate::{
+    base::error::{Code, Error, Result},
+    config::Settings,
+    node::seed,
+    storage::durable_file::replace_file,
+    surroundings::DiskPath,
+};
+
+const MARK: &str = "new-cluster";
+
+/// What a new file system has at its root.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// Marks an empty directory, and creates it if it is missing.
+///
+/// # Errors
+/// [`Code::Config`] if the directory has other content, and [`Code::Disk`].
+pub(crate) fn mark(directory: &DiskPath) -> Result {
+    let shown = directory.display();
+    let failed = |error: io::Error| {
+        Error::new(Code::Disk, format!("cannot use the data directory {shown}: {error}"))
+    };
+    directory.create_directory().map_err(failed)?;
+    let names = directory.list().map_err(failed)?;
+    // An interrupted `init` may have left the draft of the mark.
+    let is_content = |name: &&String| *name != LOST_AND_FOUND && !name.starts_with(MARK);
+    if let Some(name) = names.iter().find(is_content) {
+        let message = format!(
+            "{shown} is not empty, since it has {name:?}; `init` is only for the first start of a \
+             new cluster, and a node with data starts without it"
+        );
+        return Err(Error::new(Code::Config, message));
+    }
+    let text = "This directory may found a new cluster. The node removes this file.\n";
+    replace_file(directory, MARK, text.as_bytes()).map_err(failed)
+}
+
+/// Checks that a node has data, joins a cluster, or may found one.
+///
+/// # Errors
+/// [`Code::Config`] with the three ways to go on.
+pub(crate) fn check(settings: &Settings, directory: &DiskPath) -> Result {
+    // A journal without an identity has its own error.
+    let has_content = [IDENTITY, seed::DIRECTORY, MARK, "journal"]
+        .iter()
+        .any(|name| directory.join(name).exists());
+    if has_content || settings.founds_if_empty || !settings.join.is_empty() {
+        return Ok(());
+    }
+    let shown = directory.display();
+    let message = format!(
+        "the data directory {shown} is empty; if the node has had data, mount its volume; to found \
+         a new cluster, run `init --data {shown}` once; to add this node to a cluster, use --join"
+    );
+    Err(Error::new(Code::Config, message))
+}
+
+/// Removes the mark of a directory that has got its identity.
+pub(super) fn unmark(directory: &DiskPath) -> io::Result<()> {
+    directory.join(MARK).remove_if_present()
+}
