@@ -41,6 +41,9 @@ pub use crate::{
             context::{arrival_of, send_ticket},
             sinks::{INDIRECT_STARTS_FACTOR, SINK_REPLIES_FROM, SinkLimits},
         },
+        history::{
+            AddedField, Additions, Authority, Build, Builds, Claim, Description, Entropy, Replayed,
+        },
         items::Arrival,
         keyed::read_map_length,
         replica::{
@@ -61,6 +64,7 @@ pub use crate::{
             key::yielding,
             scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
         },
+        undo::is_error,
     },
 };
 use crate::{

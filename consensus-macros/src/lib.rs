@@ -164,9 +164,8 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///   until the group uses that version.
 /// * `trust = "why"`, of a command: switches off the search for code that behaves differently on
 ///   different replicas.
-/// * `atomic`, of a command: if the method returns an `Err` or panics, the state is as before, and
-///   the command has no effects. Each call copies the state. For a command that was released
-///   without it, write `atomic(since = 2)` with the next version of the state.
+/// * `checks_first`, of a command: promises that the method has changed nothing whenever it returns
+///   an `Err`. On a large state, such an error then costs no copy. The simulation tests the promise.
 /// * `internal`, of a command: only timers and messages call it, by way of a `Cx<Self>`.
 /// * `program_only`: only the program that hosts the state calls the method. `/v1`, `connect` and
 ///   the command line refuse it, and OpenAPI omits it.

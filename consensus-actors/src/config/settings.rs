@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use consensus_core::internal::Replayed;
 use consensus_core::{NodeId, sorted::SortedMap};
 use rustls::pki_types::DnsName;
 
@@ -239,6 +240,15 @@ impl Settings {
     /// Returns whether `dev` has started the node.
     pub(crate) fn is_dev(&self) -> bool {
         self.layers.is_dev
+    }
+
+    /// Returns the other builds whose commands this node runs again.
+    pub(crate) fn replayed_builds(&self) -> Replayed {
+        match self.find(&super::table::REPLAY_FROM).and_then(|build| build.parse().ok()) {
+            _ if self.is_dev() => Replayed::All,
+            Some(build) => Replayed::From(build),
+            None => Replayed::None,
+        }
     }
 
     /// Returns the settings of a group.

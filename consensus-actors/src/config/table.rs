@@ -352,8 +352,15 @@ settings! {
         Change::Guarded("A lower value does not undo a switch.");
 
     /// The maximum time for a node's shutdown. In this time the node transfers its leaderships,
-    /// answers calls in progress, and writes waiting records to disk.
+    /// answers calls in progress, and writes waiting records to disk. Its last snapshots may take
+    /// longer.
     SHUTDOWN_GRACE: Duration = Key::node("shutdown_grace").default("5s")
+        => Differ::Yes, Change::Yes;
+
+    /// The SHA-256 of an earlier program whose commands this node may run again. Set it only if that
+    /// program is lost and no node has the state. If a command has changed since, the result differs
+    /// from what its callers were told.
+    REPLAY_FROM: String = Key::node("replay_from").check(build)
         => Differ::Yes, Change::Yes;
 
     /// How many bytes of commands a leader batches into one message to a follower, up to 1MiB.
@@ -565,6 +572,10 @@ fn clock_slew(value: &Value) -> Result<(), String> {
         Value::Count(0..=50) => Ok(()),
         _ => Err("it must be from 0 to 50 percent".to_owned()),
     }
+}
+
+fn build(value: &Value) -> Result<(), String> {
+    value.to_string().parse::<consensus_core::internal::Build>().map(drop).map_err(str::to_owned)
 }
 
 fn log_filter(value: &Value) -> Result<(), String> {

@@ -1,6 +1,6 @@
 //! Items that macro output uses. This is not a public API and may change in any release.
 
-use std::{fmt, io::Read};
+use std::io::Read;
 
 pub use actix;
 use consensus_core::encoded_fields;
@@ -12,7 +12,7 @@ pub use consensus_core::{
     is_default, read_state,
 };
 pub use serde;
-use serde::{Serialize, Serializer, de::DeserializeOwned, ser::Impossible};
+use serde::{Serialize, de::DeserializeOwned};
 
 #[cfg(feature = "postgres")]
 pub use crate::base::postgres::StandbyMutant;
@@ -104,6 +104,8 @@ pub trait Declared: Sized {
     const FIELDS: &'static [&'static str];
     /// Whether the type is [`KeyedState`].
     const IS_KEYED: bool;
+    /// Whether its keys are integers.
+    const HAS_INTEGER_KEYS: bool = false;
     /// The first field that is marked `trust`.
     const TRUSTED_FIELD: Option<&'static str> = None;
 
@@ -204,6 +206,28 @@ pub trait DeterministicParameters {
     fn field_trust() -> FieldTrust;
 }
 
+/// Finds out whether the key type `K` is an integer, however it is named.
+pub struct KeyProbe<K>(std::marker::PhantomData<K>);
+
+/// The answer for all other types.
+pub trait OtherKey {
+    /// False.
+    const IS_INTEGER: bool = false;
+}
+
+impl<K> OtherKey for KeyProbe<K> {}
+
+macro_rules! integer_keys {
+    ($($integer:ty),+) => {
+        $(impl KeyProbe<$integer> {
+            /// Hides [`OtherKey::IS_INTEGER`].
+            pub const IS_INTEGER: bool = true;
+        })+
+    };
+}
+
+integer_keys!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
+
 /// For each field of a state: its encoded name, if known, and whether it may differ.
 pub type FieldTrust = Vec<(Option<&'static str>, bool)>;
 
@@ -295,6 +319,8 @@ impl<T, E> ReplyOfOtherType<'_, Result<T, E>> {
     }
 }
 
+pub use consensus_core::internal::is_error;
+
 /// Implemented for no type, so that the compiler reports this message.
 #[diagnostic::on_unimplemented(
     message = "the reply of this `#[command(tx)]` is a `Result` behind another name",
@@ -314,11 +340,6 @@ impl<R: Serialize> RefusesIfError for ReplyOfOtherType<'_, R> {
     fn refuses(self) -> bool {
         is_error(self.0)
     }
-}
-
-/// Returns whether a reply is the `Err` of a `Result`, however its type is written.
-pub fn is_error<R: Serialize>(reply: &R) -> bool {
-    reply.serialize(OnlyErrors).is_ok()
 }
 
 /// Returns the protocol that an attribute names. The macros have checked that it exists.
@@ -354,77 +375,4 @@ pub fn query<Q: Query>(
         false,
         ctx,
     )
-}
-
-/// A serializer that accepts the `Err` of a `Result`, and refuses all other values.
-struct OnlyErrors;
-
-macro_rules! refuse {
-    ($($method:ident($($kind:ty),*) -> $accepted:ident),* $(,)?) => {
-        $(fn $method(self, $(_: $kind),*) -> Result<Self::$accepted, fmt::Error> {
-            Err(fmt::Error)
-        })*
-    };
-}
-
-impl Serializer for OnlyErrors {
-    type Ok = ();
-    type Error = fmt::Error;
-    type SerializeSeq = Impossible<(), fmt::Error>;
-    type SerializeTuple = Impossible<(), fmt::Error>;
-    type SerializeTupleStruct = Impossible<(), fmt::Error>;
-    type SerializeTupleVariant = Impossible<(), fmt::Error>;
-    type SerializeMap = Impossible<(), fmt::Error>;
-    type SerializeStruct = Impossible<(), fmt::Error>;
-    type SerializeStructVariant = Impossible<(), fmt::Error>;
-
-    refuse!(
-        serialize_bool(bool) -> Ok,
-        serialize_i8(i8) -> Ok,
-        serialize_i16(i16) -> Ok,
-        serialize_i32(i32) -> Ok,
-        serialize_i64(i64) -> Ok,
-        serialize_u8(u8) -> Ok,
-        serialize_u16(u16) -> Ok,
-        serialize_u32(u32) -> Ok,
-        serialize_u64(u64) -> Ok,
-        serialize_f32(f32) -> Ok,
-        serialize_f64(f64) -> Ok,
-        serialize_char(char) -> Ok,
-        serialize_str(&str) -> Ok,
-        serialize_bytes(&[u8]) -> Ok,
-        serialize_none() -> Ok,
-        serialize_unit() -> Ok,
-        serialize_unit_struct(&'static str) -> Ok,
-        serialize_unit_variant(&'static str, u32, &'static str) -> Ok,
-        serialize_seq(Option<usize>) -> SerializeSeq,
-        serialize_tuple(usize) -> SerializeTuple,
-        serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
-        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> SerializeTupleVariant,
-        serialize_map(Option<usize>) -> SerializeMap,
-        serialize_struct(&'static str, usize) -> SerializeStruct,
-        serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
-    );
-
-    fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), fmt::Error> {
-        Err(fmt::Error)
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(
-        self,
-        _: &'static str,
-        _: &T,
-    ) -> Result<(), fmt::Error> {
-        Err(fmt::Error)
-    }
-
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(
-        self,
-        name: &'static str,
-        _: u32,
-        variant: &'static str,
-        _: &T,
-    ) -> Result<(), fmt::Error> {
-        if (name, variant) == ("Result", "Err") { Ok(()) } else { Err(fmt::Error) }
-    }
 }

@@ -17,6 +17,7 @@ use consensus_core::{
     divergence::{Report, StateDigest},
     effects::EFFECTS_FROM,
     eventual::{Machine, SessionToken},
+    index::{Definition, KEY_ORDER},
     replica::{AnyState, GroupCommand, StateType},
     server::TransactionStatus,
     snapshot::Saved,
@@ -88,6 +89,7 @@ pub(crate) struct HostedType {
     pub(crate) merge: Option<Machine>,
     pub(crate) event_type: Option<crate::schema::EventType>,
     pub(crate) indexes: &'static [crate::schema::IndexType],
+    pub(crate) index_definitions: &'static [Definition],
     pub(crate) trusted_field: Option<&'static str>,
     /// An addition with the compiler flags of the user's code; `None` for the framework's states.
     pub(crate) overflow: Option<fn(u8) -> u8>,
@@ -121,6 +123,10 @@ impl HostedType {
             Some(Report { index, schema: (self.schema)(), digest })
         };
         catch_unwind(AssertUnwindSafe(compute)).ok().flatten()
+    }
+
+    pub(crate) fn has_integer_keys(&self) -> bool {
+        self.index_definitions.iter().any(|index| index.name == KEY_ORDER.name)
     }
 
     /// Returns whether the states are the runs of a workflow.
@@ -235,6 +241,20 @@ impl Group {
         self.router.as_ref().is_none_or(|router| router.is_owner(&self.name))
     }
 
+    /// Refuses a key that the program could never reach, such as `007` for a number.
+    fn check_key(&self, call: &NamedCall<'_>) -> Result {
+        match self.kind.state.is_key.zip(call.state) {
+            Some((is_key, key)) if !is_key(key) => {
+                let message = format!(
+                    "{key:?} is not a key of this family; write it exactly as the program prints \
+                     it, such as 7 instead of 007"
+                );
+                Err(Error::new(Code::InvalidArgument, message))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     fn query_request(&self, operation: &Operation, call: NamedCall<'_>) -> Result<Ask> {
         let level = (self.kind.state.read_level)(operation.name);
         Ok(Ask::Query { query: (self.kind.encode_query)(operation, &call)?, level })
@@ -260,6 +280,7 @@ impl Group {
     ) -> Result<(Call<Bytes>, bool)> {
         let Interface { commands, queries } = self.kind.state.interface;
         let operation = find_operation(&self.name, "command", &call, commands, queries)?;
+        self.check_key(&call)?;
         let (command, may_batch) = (self.kind.encode_command)(operation, &call)?;
         let ask = match key {
             Some(key) => Ask::Keyed { key: idempotency_key(key)?, command },
@@ -287,6 +308,8 @@ impl Group {
     ) -> Result<Answer> {
         let to_json = (self.kind.reply_to_json)(call.name);
         let options = call.eventual.clone();
+        // Only the replica knows whether an earlier release has stored a state under such a key.
+        let wrong_key = self.check_key(&call).err();
         let call = self
             .query_call(call)?
             .with_consistency(reading)
@@ -310,8 +333,12 @@ impl Group {
         } else {
             answer(call, deadline, false, to_json)
         };
-        // Queries change nothing, so a failed one has certainly not been applied.
-        Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
+        let explain = |error: Error| match wrong_key {
+            Some(cause) if error.code() == Code::InvalidArgument => cause,
+            // Queries change nothing, so a failed one has certainly not been applied.
+            Some(_) | None => error.with_outcome(Outcome::NotApplied),
+        };
+        Ok(Box::pin(async { answer.await.map_err(explain) }))
     }
 
     /// Deletes the state that `call` names.
@@ -350,6 +377,7 @@ impl Group {
             return self.query_request(operation, call);
         }
         let operation = find_operation(&self.name, "command", &call, commands, queries)?;
+        self.check_key(&call)?;
         if !(self.kind.state.is_transactional)(operation.name) {
             let can = commands
                 .iter()
@@ -412,6 +440,16 @@ impl Group {
             self.log.replica().run(|host| host.resign(resigned));
         }
         settled
+    }
+
+    /// Calls a function of the replica, and returns its result. `None` if the replica hangs or ends.
+    pub(crate) async fn ask_replica<T: Send + 'static>(
+        &self,
+        ask: fn(&mut replica::ReplicaHost) -> T,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.log.replica().run(move |host| _ = answer.send(ask(host)));
+        self.log.status.unless_hanging(answered).await?.ok()
     }
 
     /// Returns a receiver that is ready when no caller on this node waits for an answer.

@@ -58,7 +58,10 @@ pub(crate) mod serving;
 // Starts and ends the node.
 pub(crate) mod lifecycle;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use actix::{Addr, ArbiterHandle};
 use consensus_core::{NodeId, WallTime, directory::Directory};
@@ -137,6 +140,8 @@ pub(crate) struct Shared {
     /// The thread of the node's actors.
     pub(crate) thread: Thread,
     stop_switch: StopSwitch,
+    /// Whether the shutdown is saving its snapshots.
+    is_saving: Arc<AtomicBool>,
 }
 
 impl Node {
@@ -246,8 +251,8 @@ impl Node {
 
     /// Ends the node gracefully, within the time that the setting `shutdown_grace` allows. The
     /// node refuses new calls over HTTP, hands over the groups that it leads, answers requests in
-    /// flight, and writes what is queued for the disk. It then waits for its threads, as
-    /// [`Node::stop`] does, which can take longer on a stalled disk.
+    /// flight, and writes what is queued for the disk. It then saves snapshots and waits for its
+    /// threads, which can take longer.
     pub async fn shutdown(&self) {
         tracing::info!(node = %self.shared.id, "stopping");
         self.shared.stop_switch.stop_gracefully(&self.shared.settings).await;

@@ -1,8 +1,10 @@
 //! Families: a replicated state for each key, in several groups.
 
-use std::sync::Arc;
+use std::{any::TypeId, sync::Arc};
 
-use consensus_core::{Keyed, StateMachine, divergence::StateDigest, eventual::Machine};
+use consensus_core::{
+    Keyed, StateMachine, divergence::StateDigest, eventual::Machine, index::exactly,
+};
 
 use crate::{
     config::sharding::group_of,
@@ -76,8 +78,12 @@ where
     const IS_PROGRAM_ONLY: bool = S::IS_PROGRAM_ONLY;
     const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] = S::PROGRAM_ONLY_OPERATIONS;
     const HAS_KEYS: bool = true;
+    const IS_KEY: Option<fn(&str) -> bool> = Some(|text| {
+        TypeId::of::<S::Key>() == TypeId::of::<String>() || exactly::<S::Key>(text).is_some()
+    });
     const MERGE: Option<Machine> = S::MERGE;
     const EVENT_TYPE: Option<crate::schema::EventType> = S::EVENT_TYPE;
+    const DESCRIPTION: consensus_core::internal::Description = S::DESCRIPTION;
     const INDEX_TYPES: &'static [crate::schema::IndexType] = S::INDEX_TYPES;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
     const INCREMENT: fn(u8) -> u8 = S::INCREMENT;

@@ -15,10 +15,11 @@ pub(crate) mod streams;
 #[cfg(test)]
 mod wrong;
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use consensus_core::{
-    Cx, StateMachine, divergence::StateDigest, eventual::Machine, replica::StateType,
+    Cx, StateMachine, divergence::StateDigest, eventual::Machine, internal::Description,
+    replica::StateType,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -31,7 +32,7 @@ use crate::{
         replica::Replica,
     },
     replicated::{client::Client, simulate::Sim},
-    schema,
+    schema::{self, recorded::Schema},
 };
 
 /// A state machine that a node can host.
@@ -70,6 +71,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const HAS_KEYS: bool = false;
 
+    /// Returns whether a text is a key of the family.
+    #[doc(hidden)]
+    const IS_KEY: Option<fn(&str) -> bool> = None;
+
     /// The state machine as an eventual group runs it, if its fields can be merged.
     #[doc(hidden)]
     const MERGE: Option<Machine> = None;
@@ -77,6 +82,18 @@ pub trait Replicated: StateMachine {
     /// The type of the events.
     #[doc(hidden)]
     const EVENT_TYPE: Option<schema::EventType> = None;
+
+    /// The commands, each with the type of its reply.
+    #[doc(hidden)]
+    const REPLY_TYPES: &'static [(&'static str, schema::EventType)] = &[];
+
+    /// How a group checks the releases of this type. In a family, that is the state of one key.
+    #[doc(hidden)]
+    const DESCRIPTION: Description = Description {
+        schema: || schema_of::<Self>().text.clone(),
+        judge: |recorded| schema_of::<Self>().judge(recorded),
+        trusted_fields: || Some(Self::default().state_digest()?.into_skipped()),
+    };
 
     /// The indexes of a family.
     #[doc(hidden)]
@@ -111,6 +128,12 @@ pub trait Replicated: StateMachine {
         None
     }
 
+    /// Returns what [`Commands::defaults`] does.
+    #[doc(hidden)]
+    fn argument_defaults() -> Vec<(&'static str, &'static str, String)> {
+        Vec::new()
+    }
+
     /// Returns what converts the reply of the command or query with this name.
     #[doc(hidden)]
     fn reply_to_json(operation: &str) -> ToJson {
@@ -130,6 +153,23 @@ pub trait Replicated: StateMachine {
     }
 }
 
+fn schema_of<S: Replicated>() -> Arc<Schema> {
+    Schema::of::<S>(S::argument_defaults, S::EVENT_TYPE, S::REPLY_TYPES)
+}
+
+/// Returns the type of a state machine, with what only this crate knows about it.
+const fn described_type<S: Replicated>() -> &'static StateType {
+    &const {
+        let mut state = *StateType::of::<S>();
+        state.is_key = S::IS_KEY;
+        if state.runs_user_code() {
+            state.description = Some(S::DESCRIPTION);
+            state.can_read = |entries| described_type::<S>().check_entries(entries);
+        }
+        state
+    }
+}
+
 impl HostedType {
     pub(crate) const fn of<S: Replicated>() -> &'static Self {
         &const {
@@ -146,7 +186,7 @@ impl HostedType {
                 },
             };
             Self {
-                state: StateType::of::<S>(),
+                state: described_type::<S>(),
                 name: S::NAME,
                 protocol: S::PROTOCOL,
                 settings: S::SETTINGS,
@@ -157,6 +197,7 @@ impl HostedType {
                 merge: S::MERGE,
                 event_type: S::EVENT_TYPE,
                 indexes: S::INDEX_TYPES,
+                index_definitions: S::INDEX_DEFINITIONS,
                 trusted_field: S::TRUSTED_FIELD,
                 overflow: if S::KEEPS_SAGAS { None } else { Some(S::INCREMENT) },
                 reply_to_json: S::reply_to_json,
@@ -200,8 +241,8 @@ impl HostedType {
     note = "add `#[replica(keyed = String)]` to it, or host it with `node.host::<{Self}>(..)`"
 )]
 pub trait KeyedState: Replicated {
-    /// The type of the keys. Two keys with the same text are the same key.
-    type Key: ToString;
+    /// The type of the keys. A key is stored as its text, from which it must parse again.
+    type Key: ToString + std::str::FromStr + 'static;
 }
 
 /// A state that callers may delete: one with `#[replica(delete)]`, or a mergeable one.
@@ -268,6 +309,7 @@ pub trait Commands: StateMachine {
             Self::BODIES,
             Self::defaults(),
             Self::EVENT_TYPE,
+            Self::REPLY_TYPES,
             Self::INDEX_TYPES,
             file.as_ref(),
         );

@@ -13,7 +13,7 @@ use consensus_core::{
     Outcome, ReadLevel,
     client::Ask,
     effects::EffectQuery,
-    index::Order,
+    index::{KEY_ORDER, Order},
     internal::{Demand, has_spent_read_budget},
     scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, next_after, next_at, successor},
     spans::{Layout, Span},
@@ -27,6 +27,7 @@ use super::{
     Deletable, KeyedState,
     client::{Client, remote::config::DEFAULT_DEADLINE},
     family::Family,
+    lookup::key_order as lookup,
 };
 use crate::{
     base::{
@@ -60,7 +61,7 @@ pub(crate) const DELETES_AT_ONCE: usize = 250;
 
 /// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
 ///
-/// Keys come in the order of their bytes. Each group answers linearizably, at a moment of its own.
+/// Keys come in the order of their bytes, and integer keys in that of their values. Each group answers linearizably, at a moment of its own.
 /// An eventual family lists what the called node has. In a [`Session`](crate::eventual::Session),
 /// that node first gets the session's past.
 #[must_use = "a scan does nothing without `keys` or `query`"]
@@ -80,7 +81,10 @@ pub struct Page<T> {
 impl<S: KeyedState> Family<S> {
     /// Begins a scan of the keys that have a state.
     pub fn scan(&self) -> Scan<S> {
-        Scan(ScanPlan::new(self.sinks()), PhantomData)
+        let mut plan = ScanPlan::new(self.sinks());
+        plan.has_integer_keys =
+            S::INDEX_DEFINITIONS.iter().any(|index| index.name == KEY_ORDER.name);
+        Scan(plan, PhantomData)
     }
 
     /// Deletes all states whose keys begin with `prefix`, and returns their number.
@@ -256,6 +260,9 @@ pub(crate) struct ScanPlan {
     pub(crate) order: Order,
     /// The keys after which the scan begins. They narrow the range once the order is known.
     pub(crate) cursors: Vec<String>,
+    /// Whether the range and the order are those of numbers. A scan with a prefix treats all keys as
+    /// texts.
+    pub(crate) has_integer_keys: bool,
     /// The deadline of each request to a group.
     pub(crate) deadline: Option<Duration>,
 }
@@ -276,7 +283,14 @@ impl EncodedPage {
 impl ScanPlan {
     pub(crate) fn new(groups: Vec<Arc<dyn CallSink>>) -> Self {
         let range = KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() };
-        Self { groups, range, order: Order::Ascending, cursors: Vec::new(), deadline: None }
+        Self {
+            groups,
+            range,
+            order: Order::Ascending,
+            cursors: Vec::new(),
+            has_integer_keys: false,
+            deadline: None,
+        }
     }
 
     /// Moves the start of the range forward, and never back.
@@ -287,6 +301,10 @@ impl ScanPlan {
             Bound::Unbounded => return,
         };
         self.range.keep_from(start, Order::Ascending);
+    }
+
+    pub(crate) fn is_by_value(&self) -> bool {
+        self.has_integer_keys && self.range.prefix.is_empty()
     }
 
     /// Returns the range without the earlier pages.
@@ -305,6 +323,20 @@ impl ScanPlan {
     /// The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
+        if self.is_by_value() {
+            return Box::pin(async move {
+                let page = lookup::by_key(
+                    self.groups,
+                    &self.range,
+                    self.order,
+                    &self.cursors,
+                    self.deadline,
+                )?
+                .page()
+                .await?;
+                Ok(if page.next.is_some() { with_next(page.items) } else { page })
+            });
+        }
         let mut range = self.unread_range();
         let Self { groups, order, deadline, .. } = self;
         let range_hash = XxHash3_64::oneshot(range.start.as_bytes()) as u32;

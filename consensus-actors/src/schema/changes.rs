@@ -4,13 +4,14 @@ use std::fmt;
 
 use super::{
     file::Section,
-    shape::{Key, Lines, OPTIONAL, SINCE, escape, find_reachable_types, index_version},
+    shape::{Key, Lines, OPTIONAL, escape, find_reachable_types, index_version},
 };
 
 /// The option of a state with serde's attribute of this name.
 pub(super) const DENIES_UNKNOWN_FIELDS: &str = "deny_unknown_fields";
 
 /// The program that is compared with the file.
+#[derive(Clone)]
 pub(super) struct Program {
     pub(super) version: u32,
     /// The version since which the state is encoded as it is now.
@@ -26,6 +27,8 @@ pub(super) struct Program {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Change {
     pub(super) verdict: Verdict,
+    /// Whether a node refuses to serve with this change.
+    pub(super) stops_node: bool,
     what: String,
     /// Why it is safe, or what makes it safe.
     why: String,
@@ -44,6 +47,12 @@ pub(super) enum Verdict {
 
 use Verdict::{Safe, SafeIf, Unsafe};
 use consensus_core::sorted::{self, SortedSet};
+
+impl Change {
+    pub(super) fn in_one_line(&self) -> String {
+        format!("{}: {}", self.what, self.why)
+    }
+}
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,17 +74,24 @@ pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
     for key in keys {
         let old = comparison.former.get(key);
         let new = program.lines.get(key);
-        // An earlier lock file lacks this line although the program has not changed.
-        let is_newly_recorded =
-            old.is_none() && matches!(key, Key::Option(name) if name == DENIES_UNKNOWN_FIELDS);
+        // An earlier lock file lacks these lines although the program has not changed.
+        let is_strictness = matches!(key, Key::Option(name) if name == DENIES_UNKNOWN_FIELDS);
+        let is_newly_recorded = old.is_none() && (is_strictness || matches!(key, Key::Reply(_)));
         if old == new || is_newly_recorded || comparison.is_part_of_larger_change(key) {
             continue;
         }
-        let (verdict, why) = match (old, new) {
-            (None, Some(new)) => comparison.judge_added(key, new),
-            (Some(old), None) => comparison.judge_removed(key, old),
-            (Some(old), Some(new)) => comparison.judge_changed(key, old, new),
-            (None, None) => continue,
+        let (verdict, why) = comparison.judge(key, old.map(|old| &**old), new.map(|new| &**new));
+        let stops_node = match (key, old, new) {
+            // No node runs the commands that another build has answered.
+            (Key::Command(_), _, None) => !comparison.is_raised(),
+            (Key::Field(of, _), None, _) if comparison.in_state.contains(outer_type(of)) => {
+                verdict == Unsafe || !comparison.is_raised()
+            }
+            _ => verdict == Unsafe,
+        };
+        let why = match comparison.suggest_raise().filter(|_| stops_node && verdict != Unsafe) {
+            Some(raise) if !why.contains(&raise) => format!("{raise}, and {why}"),
+            Some(_) | None => why,
         };
         let what = match (old, new) {
             (None, _) => format!("new {}", DisplayKey(key)),
@@ -85,7 +101,7 @@ pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
             }
             (Some(old), Some(new)) => format!("{} was `{old}` and is `{new}`", DisplayKey(key)),
         };
-        changes.push(Change { verdict, what, why });
+        changes.push(Change { verdict, stops_node, what, why });
     }
     sorted::sort(&mut changes);
     changes
@@ -101,7 +117,7 @@ impl fmt::Display for DisplayKey<'_> {
             Key::Argument(command, name) => write!(f, "argument `{name}` of `{command}`"),
             Key::Default(command, name) => write!(f, "default of `{name}` of `{command}`"),
             Key::Body(name) => write!(f, "body of `{name}`"),
-            Key::Atomic(name) => write!(f, "option `atomic` of `{name}`"),
+            Key::Reply(name) => write!(f, "reply of `{name}`"),
             Key::Index(name) => write!(f, "index `{name}`"),
             Key::State => f.write_str("state"),
             Key::Events => f.write_str("type of events"),
@@ -122,6 +138,7 @@ struct Comparison<'a> {
     next_version: u32,
     in_state: SortedSet<String>,
     in_commands: SortedSet<String>,
+    in_replies: SortedSet<String>,
 }
 
 impl<'a> Comparison<'a> {
@@ -134,9 +151,10 @@ impl<'a> Comparison<'a> {
         };
         let in_state = both(|key| *key == Key::State);
         let in_commands = both(|key| matches!(key, Key::Argument(..) | Key::Events));
+        let in_replies = find_reachable_types(&former, |key| matches!(key, Key::Reply(_)));
         let next_version =
             if program.version > locked.version { program.version } else { locked.version + 1 };
-        Self { locked, former, program, next_version, in_state, in_commands }
+        Self { locked, former, program, next_version, in_state, in_commands, in_replies }
     }
 
     fn is_raised(&self) -> bool {
@@ -160,7 +178,12 @@ impl<'a> Comparison<'a> {
                 (Unsafe, why)
             }
         };
-        Some(Change { verdict, what: format!("the version was {old} and is {new}"), why })
+        Some(Change {
+            verdict,
+            stops_node: verdict == Unsafe,
+            what: format!("the version was {old} and is {new}"),
+            why,
+        })
     }
 
     fn check_upcast(&self) -> Option<Change> {
@@ -170,6 +193,7 @@ impl<'a> Comparison<'a> {
              NEW)]`, as in docs/releases.md#the-rule-for-conversions";
         self.is_upcast().then(|| Change {
             verdict: SafeIf,
+            stops_node: false,
             what: format!("new `upcast` to version {}", self.program.form),
             why: why.to_owned(),
         })
@@ -180,7 +204,7 @@ impl<'a> Comparison<'a> {
     fn is_part_of_larger_change(&self, key: &Key) -> bool {
         let lines = [&self.former, &self.program.lines];
         match key {
-            Key::Argument(command, _) | Key::Body(command) | Key::Atomic(command) => {
+            Key::Argument(command, _) | Key::Body(command) | Key::Reply(command) => {
                 let command = Key::Command(command.clone());
                 !lines.iter().all(|lines| lines.contains_key(&command))
             }
@@ -199,6 +223,23 @@ impl<'a> Comparison<'a> {
             .then(|| format!("raise the version, `#[replica(version = {})]`", self.next_version))
     }
 
+    /// Judges a line that differs, for all the uses of its type.
+    fn judge(&self, key: &Key, old: Option<&str>, new: Option<&str>) -> (Verdict, String) {
+        let as_stored = match (old, new) {
+            (Some(old), Some(new)) => self.judge_changed(key, old, new),
+            (Some(old), None) => self.judge_removed(key, old),
+            (None, new) => self.judge_added(key, new.unwrap_or_default()),
+        };
+        let Some(of) = key.label().map(outer_type).filter(|of| self.in_replies.contains(*of))
+        else {
+            return as_stored;
+        };
+        let as_reply = judge_reply(key, old, new);
+        let is_stored = self.in_state.contains(of) || self.in_commands.contains(of);
+        let is_worse = as_reply.0 == Unsafe && as_stored.0 != Unsafe;
+        if is_worse || !is_stored { as_reply } else { as_stored }
+    }
+
     fn judge_added(&self, key: &Key, new: &str) -> (Verdict, String) {
         let former_lines = self.locked.former_lines.iter();
         let mut gone = former_lines.filter(|((gone, ..), text)| gone == key && *text != new);
@@ -211,7 +252,6 @@ impl<'a> Comparison<'a> {
         }
         match key {
             Key::Command(name) => self.judge_added_command(name),
-            Key::Atomic(_) => self.judge_added_atomic(new),
             Key::Index(_) => judge_index_version(),
             Key::Events => (
                 SafeIf,
@@ -241,7 +281,9 @@ impl<'a> Comparison<'a> {
                      stops at a command that it cannot read";
                 (SafeIf, self.choose_by_use(of, &state, command))
             }
-            Key::Default(..) | Key::Body(_) => (Safe, "the lock file will record it".to_owned()),
+            Key::Default(..) | Key::Body(_) | Key::Reply(_) => {
+                (Safe, "the lock file will record it".to_owned())
+            }
             Key::State | Key::Type(_) => self.judge_type(key),
         }
     }
@@ -255,17 +297,6 @@ impl<'a> Comparison<'a> {
         let all: Vec<String> = self.suggest_raise().into_iter().chain([mark]).collect();
         let why = "members that run an earlier release do not know it";
         (SafeIf, format!("{why}: {}", all.join(", and ")))
-    }
-
-    /// Judges `atomic` on a command that was released without it.
-    fn judge_added_atomic(&self, line: &str) -> (Verdict, String) {
-        let since = line.strip_prefix(SINCE).and_then(|since| since.parse().ok()).unwrap_or(1);
-        if since > self.locked.version {
-            return (Safe, format!("it applies once the group uses version {since}"));
-        }
-        let mark = format!("write `atomic(since = {})`", self.next_version);
-        let steps = Vec::from_iter(self.suggest_raise().into_iter().chain([mark]));
-        (Unsafe, format!("{FAILURES_DIFFER}: {}", steps.join(", and ")))
     }
 
     fn judge_added_field(&self, of: &str, name: &str, new: &str) -> (Verdict, String) {
@@ -350,10 +381,9 @@ impl<'a> Comparison<'a> {
                 "stored data may contain it: keep it; if you renamed it, add \
                  `#[serde(rename = \"{name}\")]`"
             ),
-            Key::Default(..) | Key::Body(_) => {
+            Key::Default(..) | Key::Body(_) | Key::Reply(_) => {
                 return (Safe, "the lock file will no longer record it".to_owned());
             }
-            Key::Atomic(_) => format!("{FAILURES_DIFFER}: keep it"),
             Key::Events => EVENTS_ARE_STORED.to_owned(),
             Key::Index(_) => return judge_index_version(),
             Key::Option(_) => return judge_option(),
@@ -366,7 +396,7 @@ impl<'a> Comparison<'a> {
         match key {
             Key::Command(_) => (Safe, String::new()),
 Key::Index(_) => judge_changed_index(old, new),
-            Key::Atomic(_) => (Unsafe, format!("{FAILURES_DIFFER}: undo this change")),
+            Key::Reply(_) => judge_reply(key, Some(old), Some(new)),
             Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()),
             Key::Option(_) => judge_option(),
             Key::Body(name) => {
@@ -492,8 +522,23 @@ Key::Index(_) => judge_changed_index(old, new),
     }
 }
 
-const FAILURES_DIFFER: &str =
-    "after a failed call, the replicas of the two releases would have different states";
+/// Judges a change of a command's reply, or of a type in one.
+fn judge_reply(key: &Key, old: Option<&str>, new: Option<&str>) -> (Verdict, String) {
+    let plain = |text: &'_ str| text.strip_suffix(OPTIONAL).unwrap_or(text).to_owned();
+    let is_readable = match (old, new) {
+        (None, Some(new)) => matches!(key, Key::Variant(..)) || new.ends_with(OPTIONAL),
+        (Some(old), Some(new)) => plain(old) == plain(new) || is_wider(&plain(old), &plain(new)),
+        (_, None) => false,
+    };
+    if is_readable {
+        let why = "callers with an earlier release get no value that they cannot read";
+        return (SafeIf, why.to_owned());
+    }
+    let why = "replies are kept for retries, and pass between releases, so they would be misread: \
+        add `#[serde(rename)]` or `#[serde(default)]`, or leave the reply unchanged and add \
+        another command";
+    (Unsafe, why.to_owned())
+}
 
 const EVENTS_ARE_STORED: &str =
     "subscribers must read the retained events: keep their type, and add variants to it";

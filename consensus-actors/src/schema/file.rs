@@ -98,6 +98,10 @@ pub(super) fn read(text: &str) -> Result<Sections, String> {
 
 fn read_line(line: &str, section: &mut Section) -> Option<()> {
     let (versions, line) = line.split_once(' ')?;
+    // Release 0.1.4 has written such lines.
+    if line.trim_start().starts_with("atomic ") {
+        return Some(());
+    }
     let (key, text) =
         line.trim_start().split_once(" = ").unwrap_or_else(|| (line.trim_start(), ""));
     let key = key.parse().ok()?;
@@ -116,7 +120,12 @@ fn read_line(line: &str, section: &mut Section) -> Option<()> {
 
 /// Returns the text of the file.
 pub(super) fn write(sections: &Sections) -> String {
-    let mut text = HEAD.to_owned();
+    HEAD.to_owned() + &write_sections(sections)
+}
+
+/// Returns the same without the comment at its head.
+pub(super) fn write_sections(sections: &Sections) -> String {
+    let mut text = String::new();
     for (name, Section { version, lines, former_lines }) in sections {
         text += &format!("\n[{name}, version {version}]\n");
         let present = lines.iter().map(|(key, (since, text))| (key, since.to_string(), text));
@@ -143,7 +152,7 @@ impl Key {
         match self {
             Self::Command(_) | Self::Argument(..) => 0,
             Self::Default(..) => 1,
-            Self::Body(_) | Self::Atomic(_) | Self::Index(_) => 2,
+            Self::Body(_) | Self::Reply(_) | Self::Index(_) => 2,
             Self::Events | Self::Option(_) | Self::State => 3,
             Self::Type(_) | Self::Variant(..) | Self::Field(..) => 4,
         }
@@ -157,7 +166,7 @@ impl fmt::Display for Key {
             Self::Argument(command, name) => write!(f, "command {command}.{name}"),
             Self::Default(command, name) => write!(f, "default {command}.{name}"),
             Self::Body(name) => write!(f, "body {name}"),
-            Self::Atomic(name) => write!(f, "atomic {name}"),
+            Self::Reply(name) => write!(f, "reply {name}"),
             Self::Index(name) => write!(f, "index {name}"),
             Self::State => f.write_str("state"),
             Self::Events => f.write_str("events"),
@@ -188,8 +197,8 @@ impl FromStr for Key {
         if let Some(name) = text.strip_prefix("body ") {
             return Ok(Self::Body(name.to_owned()));
         }
-        if let Some(name) = text.strip_prefix("atomic ") {
-            return Ok(Self::Atomic(name.to_owned()));
+        if let Some(name) = text.strip_prefix("reply ") {
+            return Ok(Self::Reply(name.to_owned()));
         }
         if let Some(name) = text.strip_prefix("index ") {
             return Ok(Self::Index(name.to_owned()));

@@ -3,7 +3,8 @@
 //!
 //! A test in the user's package compares the file with the program. The next release must be able
 //! to read what the log and the snapshots contain. While two releases run side by side, the former
-//! one must be able to read it, too.
+//! one must be able to read it, too. The group itself makes the same comparison (`recorded.rs`), so
+//! the file only warns earlier.
 
 use std::{
     fs::{File, OpenOptions},
@@ -28,6 +29,7 @@ mod format;
 mod index_type;
 mod json_schema;
 mod parts;
+pub(crate) mod recorded;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -52,6 +54,7 @@ pub(crate) fn check<S: StateMachine>(
     bodies: &'static [(&'static str, &'static str)],
     defaults: Vec<(&'static str, &'static str, String)>,
     events: Option<EventType>,
+    replies: &[(&str, EventType)],
     indexes: &[IndexType],
     path: &Path,
 ) {
@@ -60,16 +63,24 @@ pub(crate) fn check<S: StateMachine>(
         Ok("force") => Update::Always,
         Ok(_) | Err(_) => Update::Never,
     };
-    let mut lines = shape::describe::<S>(bodies, defaults, events);
-    lines.extend(indexes.iter().map(shape::describe_index));
-    if denies_unknown_fields::<S>() {
-        lines.insert(shape::Key::Option(changes::DENIES_UNKNOWN_FIELDS.to_owned()), String::new());
-    }
-    let program =
-        Program { version: S::VERSION, form: S::FORM, since: S::since, fields: S::FIELDS, lines };
+    let mut program = describe::<S>(bodies, defaults, events, replies);
+    program.lines.extend(indexes.iter().map(shape::describe_index));
     if let Err(problem) = compare(name, program, path, update) {
         panic!("{problem}");
     }
+}
+
+fn describe<S: StateMachine>(
+    bodies: &[(&str, &str)],
+    defaults: Vec<(&str, &str, String)>,
+    events: Option<EventType>,
+    replies: &[(&str, EventType)],
+) -> Program {
+    let mut lines = shape::describe::<S>(bodies, defaults, events, replies);
+    if denies_unknown_fields::<S>() {
+        lines.insert(shape::Key::Option(changes::DENIES_UNKNOWN_FIELDS.to_owned()), String::new());
+    }
+    Program { version: S::VERSION, form: S::FORM, since: S::since, fields: S::FIELDS, lines }
 }
 
 fn denies_unknown_fields<S: StateMachine>() -> bool {

@@ -27,14 +27,14 @@ pub(super) enum Key {
     Default(String, String),
     /// What a command does: a number computed from its method's body.
     Body(String),
-    /// The version from which a command is atomic.
-    Atomic(String),
     /// The version of an index, and a hash of its definition.
     Index(String),
     /// The state.
     State,
     /// The type of the events.
     Events,
+    /// The reply of a command.
+    Reply(String),
     /// An option about effects.
     Option(String),
     /// A type that contains itself, has no fields, or has fields that cannot be traced.
@@ -51,10 +51,7 @@ pub(super) type Lines = SortedMap<Key, String>;
 /// The end of the format of an argument or a field that may be missing.
 pub(super) const OPTIONAL: &str = ", optional";
 
-/// What stands before the version in the line of an atomic command.
-pub(super) const SINCE: &str = "since ";
-
-/// The type of a state's events.
+/// The type of a state's events, or of a command's reply.
 #[derive(Clone, Copy)]
 pub struct EventType {
     pub(super) trace: fn(&mut TypeTraces) -> Format,
@@ -74,6 +71,7 @@ pub(super) fn describe<S: StateMachine>(
     bodies: &[(&str, &str)],
     defaults: Vec<(&str, &str, String)>,
     events: Option<EventType>,
+    replies: &[(&str, EventType)],
 ) -> Lines {
     let mut shape = Shape::default();
     let commands = trace::<S::Command>(&mut shape.traces);
@@ -85,11 +83,15 @@ pub(super) fn describe<S: StateMachine>(
     shape.lines.insert(Key::State, state);
     shape.add_effects(events, S::EFFECTS);
     shape.add_types();
+    // These come last, so that a new reply changes the label of no stored type.
+    for (command, reply) in replies {
+        let format = (reply.trace)(&mut shape.traces);
+        let text = shape.text(&format);
+        shape.lines.insert(Key::Reply(escape(command)), text);
+    }
+    shape.add_types();
     let bodies = bodies.iter().map(|(name, body)| (Key::Body(escape(name)), (*body).to_owned()));
     shape.lines.extend(bodies);
-    for (command, since) in S::ATOMIC_COMMANDS {
-        shape.lines.insert(Key::Atomic(escape(command)), format!("{SINCE}{since}"));
-    }
     let defaults = defaults.into_iter();
     let defaults = defaults.map(|(of, name, text)| (Key::Default(escape(of), escape(name)), text));
     shape.lines.extend(defaults);
@@ -272,7 +274,7 @@ impl Key {
             | Self::Argument(..)
             | Self::Default(..)
             | Self::Body(_)
-            | Self::Atomic(_)
+            | Self::Reply(_)
             | Self::Index(_)
             | Self::Events
             | Self::Option(_)
@@ -294,7 +296,7 @@ impl Key {
             | Self::Argument(..)
             | Self::Default(..)
             | Self::Body(_)
-            | Self::Atomic(_)
+            | Self::Reply(_)
             | Self::Index(_)
             | Self::Events
             | Self::Option(_)
@@ -318,6 +320,7 @@ pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
         .keys()
         .filter(|key| matches!(key, Key::Argument(..) | Key::State | Key::Events))
         .collect();
+    let mut replies = Some(lines.keys().filter(|key| matches!(key, Key::Reply(_))));
     loop {
         for place in places.drain(..) {
             let old = locked.get(&place.renamed(&names));
@@ -332,8 +335,13 @@ pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
                 }
             }
         }
-        let Some(label) = next.pop_front() else { break };
-        places.extend(lines.keys().filter(|key| key.is_within(&label)));
+        if let Some(label) = next.pop_front() {
+            places.extend(lines.keys().filter(|key| key.is_within(&label)));
+        } else if let Some(replies) = replies.take() {
+            places.extend(replies);
+        } else {
+            break;
+        }
     }
     name_new_types(&lines, locked, &mut names);
     let rename = |(key, text): (Key, String)| match key {

@@ -49,7 +49,7 @@ impl<S: Any + Clone + Default, A: Any + Clone> StateMachine for Of<S, A> {
 
 /// Returns the lines of a state, without those of the command.
 fn traced<S: Any + Clone + Default>() -> Vec<String> {
-    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new(), None);
+    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new(), None, &[]);
     let lines = lines.iter().map(|(key, text)| format!("{key} = {text}"));
     lines.filter(|line| !line.starts_with("command")).collect()
 }
@@ -343,13 +343,13 @@ fn program(version: u32, form: u32, text: &str) -> Program {
 fn each_change_is_judged() {
     const OLD: &str = "command add; command add.by = u32; command add.of = Item; body add = 1; \
         default add.of = \"A\"; state = Kv; Kv.a = u64; Kv.b = text, optional; Kv.i = Item; Item.n = u8; Kv.k = Kind; \
-        Kind::Old = nothing; command pay; atomic pay = since 1";
+        Kind::Old = nothing; command pay; reply pay = Paid; Paid.cents = u64; \
+        Paid.note = option<text>, optional";
     let cases = [
-        (1, 1, "; atomic add = since 1", "", Verdict::Unsafe, "`atomic(since = 2)`"),
-        (2, 1, "; atomic add = since 1", "", Verdict::Unsafe, "`atomic(since = 2)`"),
-        (2, 1, "; atomic add = since 2", "", Verdict::Safe, "once the group uses version 2"),
-        (2, 1, "", "; atomic pay = since 1", Verdict::Unsafe, "keep it"),
-        (2, 1, "; atomic pay = since 2", "; atomic pay = since 1", Verdict::Unsafe, "undo"),
+        (2, 1, "; reply pay = text", "; reply pay = Paid", Verdict::Unsafe, "another command"),
+        (2, 1, "", "; Paid.note = option<text>, optional", Verdict::Unsafe, "misread"),
+        (1, 1, "; Paid.fee = u8", "", Verdict::Unsafe, "misread"),
+        (1, 1, "; Paid.fee = u8, optional", "", Verdict::SafeIf, "no value that they cannot read"),
         (1, 1, "; command late", "", Verdict::SafeIf, "`#[command(since = 2)]`"),
         (1, 1, "; command late", "", Verdict::SafeIf, "`#[replica(version = 2)]`"),
         (2, 1, "; command late", "", Verdict::Safe, "once the group uses version 2"),

@@ -171,6 +171,10 @@ pub(crate) struct FileCursor {
 }
 
 impl FileCursor {
+    pub(crate) fn rewind(&mut self) {
+        self.offset = 0;
+    }
+
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.file.sync()
     }

@@ -66,6 +66,11 @@ impl Memory {
         self.free >= self.used + self.used / 4
     }
 
+    /// Returns whether the process should give up what it can do without.
+    pub(crate) fn is_scarce(self) -> bool {
+        self.free < self.used / 4
+    }
+
     /// Returns the length of the longest encoding of a state that may be decoded at once.
     pub(crate) fn encoded_bytes_max(self) -> u64 {
         if self.has_room_for_copy() {

@@ -5,9 +5,12 @@ use std::{
     io::{self, BufRead, BufReader, Write},
     path::Path,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
-use sha2::{Digest, Sha256};
+use consensus_core::internal::Build;
+use ring::digest;
+use tokio::time::Instant;
 
 use super::{Memory, Thread, Workers, runners, thread::SystemThread, workers};
 use crate::base::{
@@ -51,6 +54,16 @@ pub(crate) trait Platform: Send + Sync {
 
     /// Returns the SHA-256 of the running program's file, as `sha256sum` prints it. It may block.
     fn program_hash(&self) -> io::Result<String>;
+
+    /// Returns the same hash, as the group's log has it.
+    fn build(&self) -> io::Result<Build> {
+        self.program_hash()?.parse().map_err(io::Error::other)
+    }
+
+    /// Returns how long this thread has computed since `began`. A simulation makes that up.
+    fn measured_since(&self, began: Instant) -> Duration {
+        began.elapsed()
+    }
 
     /// Ends the process, because after a failed write or sync the content of the disk is unknown.
     fn end_process(&self, file: &str, error: &dyn std::error::Error);
@@ -160,11 +173,12 @@ impl Platform for SystemPlatform {
 /// Returns the SHA-256 of a file on this machine.
 pub(crate) fn hash_file(path: &Path) -> io::Result<String> {
     let mut file = BufReader::with_capacity(64 << 10, File::open(path)?);
-    let mut hash = Sha256::new();
+    // Each start hashes the program, and this library is fast in a debug build too.
+    let mut hash = digest::Context::new(&digest::SHA256);
     while let bytes @ [_, ..] = file.fill_buf()? {
         hash.update(bytes);
         let length = bytes.len();
         file.consume(length);
     }
-    Ok(hex::encode(hash.finalize()))
+    Ok(hex::encode(hash.finish()))
 }

@@ -1,7 +1,7 @@
 //! One attempt at a transaction: carries out what the core's coordinator requests, and tells it the
 //! answers.
 
-use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -94,6 +94,8 @@ impl Setbacks {
 pub(super) enum Answered {
     /// The replies to its calls, and the index of the state that they come from.
     Replies(Vec<Bytes>, Index),
+    /// The replies to its calls, and the time that these have seen.
+    Tried(Vec<Bytes>, WallTime),
     /// The transaction was committed before, with the home's and the other replies.
     Repeated(Vec<Bytes>, Bytes),
     /// The reason why the transaction fails, if the coordinator decides so.
@@ -134,6 +136,8 @@ pub(super) struct Attempt {
     pub(super) replies: Replies,
     /// The index at which each reader has answered.
     pub(super) read_at: Vec<Index>,
+    /// The branches that must have one time, each with the time that its calls have seen.
+    pub(super) times: BTreeMap<usize, WallTime>,
     /// Why the transaction fails.
     error: Option<Error>,
     /// The result for the caller. The first one counts.
@@ -156,8 +160,14 @@ impl Attempt {
     ) -> Box<Self> {
         let is_ordered = setbacks.attempts > 0;
         let is_optimistic = setbacks.attempts < OPTIMISTIC_ATTEMPTS;
-        // With readers, the home is locked as long as any other group, so moving it gains nothing.
-        let may_move_home = is_optimistic && !plan.has_readers();
+        let timed = plan.branches.iter().enumerate().filter(|(_, branch)| branch.can_share_time());
+        let mut times = BTreeMap::from_iter(timed.map(|(at, _)| (at, WallTime::default())));
+        let shares_time = times.len() > 1;
+        if !shares_time {
+            times.clear();
+        }
+        // A home that prepares is locked as long as any other group, so moving it gains nothing.
+        let may_move_home = is_optimistic && !plan.has_readers() && !shares_time;
         let busy_group = if may_move_home { coordination.busy_group(&plan) } else { None };
         let expected_key_home = setbacks.key_home.unwrap_or(KeyHome::Own);
         let other_home = match &plan.key_home {
@@ -175,6 +185,7 @@ impl Attempt {
             begins_at_former_home,
             &mut effects,
         );
+        let coordinator = if shares_time { coordinator.sharing_time() } else { coordinator };
         // A service runs the user's code, which must not happen for a repeat.
         let claims_scope = setbacks.claims_scope
             || (plan.has_services() && !KnownBug::ServiceRunsForRepeat.is_back());
@@ -194,6 +205,7 @@ impl Attempt {
             effects,
             replies: Replies::new(plan.calls),
             read_at: vec![Index::ZERO; roles.len()],
+            times,
             error: None,
             end: None,
             coordination: Rc::clone(coordination),
@@ -270,6 +282,12 @@ impl Attempt {
                     *place = index;
                 }
             }
+            Answered::Tried(replies, time) => {
+                if let Some((at, branch)) = participant.zip(branch) {
+                    self.replies.set(&branch.positions, replies);
+                    self.times.insert(at, time);
+                }
+            }
             Answered::Repeated(home, others) => {
                 self.kept_replies = KeptReplies::new(home.clone(), others.clone());
                 let result = self.replies.repeated(home, &others);
@@ -326,6 +344,7 @@ impl Attempt {
             Effect::Begin => self.begin(),
             Effect::Read(participant) => self.read(participant),
             Effect::Prepare { participant, waits } => self.prepare(participant, waits),
+            Effect::Retime(participant) => self.retime(participant),
             Effect::Check(participant) => self.check(participant),
             Effect::Commit => self.commit(),
             Effect::Resolve => self.resolve(),

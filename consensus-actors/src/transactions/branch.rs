@@ -7,6 +7,7 @@ use consensus_core::{
     GroupId, WallTime,
     client::Ask,
     internal::scoped_key,
+    operation_name,
     replica::with_key_of,
     sorted::SortedMap,
     transaction::{
@@ -67,6 +68,19 @@ pub(super) struct Branch {
 }
 
 impl Branch {
+    /// Returns whether a call may read the time, in a group that can take another one's. Under PBFT,
+    /// no single node may move a group's time.
+    pub(super) fn can_share_time(&self) -> bool {
+        let Some(group) = self.group() else { return false };
+        let reads_time = |call: &Call| match call {
+            Call::Command(command) => operation_name(command).is_none_or(group.reads_time),
+            Call::Query(_) => false,
+        };
+        self.calls.iter().any(reads_time)
+            && group.status.versions().retimes_branches()
+            && group.status.epoch_keys().is_none()
+    }
+
     /// Returns the name of the participant.
     pub(super) fn name(&self) -> &str {
         match &self.target {

@@ -103,6 +103,7 @@ impl Attempt {
                     expires: info.expires,
                     waits,
                     calls: branch.calls.clone(),
+                    reports_time: self.times.contains_key(&at),
                 };
                 let request = Ask::Command(request_with(&command, self.key_check(at).as_ref()));
                 let answer = ask_with_age(sink, request, Some(left), self.first_began.elapsed());
@@ -110,6 +111,20 @@ impl Attempt {
                 self.request(answer.map(move |answer| vote(&plan, at, answer)));
             }
         }
+    }
+
+    /// Asks a group to try its calls again, if they have seen an earlier time than another's.
+    pub(super) fn retime(&mut self, at: usize) {
+        let latest = self.times.values().copied().max().unwrap_or_default();
+        let is_early = self.times.get(&at).is_some_and(|time| *time < latest);
+        let Some((_, sink)) = self.group_branch(at).filter(|_| is_early) else {
+            let yes = (Event::Voted(at, Vote::Yes), Some(at), Answered::Nothing);
+            return self.request(std::future::ready(yes));
+        };
+        let request = TransactionCommand::Retime { id: self.id, to: latest }.to_request();
+        let answer = ask(sink, Ask::Command(request), Some(self.time_left()));
+        let plan = Arc::clone(&self.plan);
+        self.request(answer.map(move |answer| vote(&plan, at, answer)));
     }
 
     /// Returns the check of the idempotency key, if its scope is in this branch.
@@ -121,7 +136,7 @@ impl Attempt {
     /// Asks the home to commit.
     pub(super) fn commit(&mut self) {
         let home = self.home_branch().filter(|at| self.roles.get(*at) == Some(&Role::Home));
-        let is_prepared = self.roles.contains(&Role::Reader);
+        let is_prepared = self.coordinator.prepares_home();
         let branch = home.and_then(|at| self.plan.branches.get(at));
         let calls = if is_prepared { None } else { branch.map(|branch| branch.calls.clone()) };
         let positions = branch.map(|branch| branch.positions.clone()).unwrap_or_default();
@@ -266,6 +281,7 @@ fn vote(plan: &Plan, at: usize, answer: Result<(Answer, Index)>) -> Received {
     let positions = plan.branches.get(at).map_or(&[][..], |branch| &branch.positions);
     let (vote, answered) = match answer {
         Ok((Answer::Accepted { replies }, index)) => (Vote::Yes, Answered::Replies(replies, index)),
+        Ok((Answer::Tried { replies, at }, _)) => (Vote::Yes, Answered::Tried(replies, at)),
         Ok((Answer::Locked { .. }, _)) => (Vote::Conflict, Answered::Nothing),
         Ok((Answer::Expired, _)) => (Vote::Expired, Answered::Nothing),
         Ok((answer, _)) => (Vote::No, reason_for_no(answer, positions)),

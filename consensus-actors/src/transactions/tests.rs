@@ -75,8 +75,14 @@ impl Scene {
         let expires = sink.group().unwrap().status.voter_time() + timeout;
         let home = GroupId::named(BOB);
         let calls = self.put(&self.alice);
-        let prepare =
-            TransactionCommand::Prepare { id: self.id, home, expires, waits: true, calls };
+        let prepare = TransactionCommand::Prepare {
+            reports_time: false,
+            id: self.id,
+            home,
+            expires,
+            waits: true,
+            calls,
+        };
         let vote = self.send(ALICE, prepare).await;
         assert!(matches!(vote, Answer::Accepted { .. }), "{vote:?}");
     }

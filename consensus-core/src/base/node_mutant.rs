@@ -38,12 +38,18 @@ crate::base::bug_switch::mutants! {
     /// PBFT replicas never follow one that has left their view alone.
     LeftAlone = "node-left-alone", "lone_replica_is_followed_once",
         "all correct PBFT replicas end up in one view";
-    /// An atomic command that fails keeps its changes to the state.
+    /// A command that fails keeps its changes to the state.
     FailedCommandChangesState = "node-failed-command-changes-state", "whole_nodes_show_known_bugs",
-        "an atomic command that fails leaves the state as it was";
-    /// An atomic command that fails keeps its timers, events and messages.
+        "a command that fails leaves the state as it was";
+    /// A command that fails keeps its timers, events and messages.
     FailedCommandHasEffects = "node-failed-command-has-effects", "whole_nodes_show_known_bugs",
-        "an atomic command that fails has no effects";
+        "a command that fails has no effects";
+    /// A replica runs the commands that another build has answered.
+    OtherBuildReplays = "node-other-build-replays", "whole_nodes_show_known_bugs",
+        "a release changes no result that a caller was given";
+    /// A replica does not compare its results with the leader's receipt.
+    ReceiptUnchecked = "node-receipt-unchecked", "whole_nodes_show_known_bugs",
+        "a replica with other results than the leader serves nobody";
     /// The target of a merge does not record the bound that the merge removes.
     FormerBoundForgotten = "node-former-bound-forgotten", "whole_nodes_show_known_bugs",
         "a cursor stays valid when regions merge";

@@ -255,6 +255,8 @@ impl Encode for Response {
                 Rejection::Locked => 25,
                 Rejection::Fenced => 26,
                 Rejection::Moved => 27,
+                Rejection::Undone => 28,
+                Rejection::NotYet => 29,
             }),
         }
     }
@@ -289,6 +291,8 @@ impl Decode for Response {
             25 => rejected(Rejection::Locked),
             26 => rejected(Rejection::Fenced),
             27 => rejected(Rejection::Moved),
+            28 => rejected(Rejection::Undone),
+            29 => rejected(Rejection::NotYet),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

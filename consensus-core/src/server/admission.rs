@@ -158,7 +158,10 @@ impl<C, R> Server<C, R> {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
         let is_untrusted_repair = !self.trusts_peers() && GroupCommand::is_repair(entry);
-        if self.is_ambiguous_pass_over(entry) || is_untrusted_repair {
+        if self.is_ambiguous_pass_over(entry)
+            || is_untrusted_repair
+            || GroupCommand::is_claim(entry)
+        {
             return Err(Failure::Refused(SubmitError::Unsupported));
         }
         self.admission.check(&self.replica, entry, is_from_sink).map_err(Failure::Refused)?;

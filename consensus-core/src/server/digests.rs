@@ -4,6 +4,9 @@
 //! the time in the log. An idle group uses its last entry.
 //! They also compare at the entry that ends an update of the program. Each has begun at another
 //! point of the log to use the new release, with its `upcast` and its nested fields.
+//!
+//! A replica stops serving if a majority has another state. Without a majority the leader's state
+//! counts, because callers have its replies.
 
 use super::{Config, Effect, Effects, Event, Now, Server};
 use crate::{
@@ -35,6 +38,8 @@ pub(super) struct Digests {
     equal_at: Index,
     /// Why the replica has stopped serving.
     divergence: Option<String>,
+    /// Whether it differs only from the leader, and a missing report may still prove it right.
+    is_provisional: bool,
 }
 
 impl Digests {
@@ -49,6 +54,7 @@ impl Digests {
             differed_at: Index::ZERO,
             equal_at: Index::ZERO,
             divergence: config.divergence.clone(),
+            is_provisional: false,
         }
     }
 
@@ -95,40 +101,53 @@ impl Digests {
         }
         self.equal_at = self.equal_at.max(index);
         self.divergence = None;
+        self.is_provisional = false;
         self.update_index = None;
         true
     }
 
-    /// Keeps a member's report. Returns the verdict on this replica, if enough have reported.
-    pub(super) fn compare(
+    /// Compares this replica with the members that have reported at `index`. Returns the verdict, if
+    /// there are enough. `leader` is another node that leads and serves.
+    fn compare(
         &mut self,
-        from: NodeId,
-        report: Report,
+        index: Index,
         membership: &Membership,
+        leader: Option<NodeId>,
     ) -> Option<Verdict> {
-        let index = Index(report.index);
-        self.reports.record(from, report);
         let verdict = self.reports.verdict(self.node, index, membership)?;
+        let is_final = self.divergence.is_some() && !self.is_provisional;
         // A digest from before a repair may arrive after it.
-        if self.divergence.is_some() || index < self.equal_at {
+        if is_final || index < self.equal_at {
             return None;
         }
         if verdict != Verdict::Agrees {
             self.differed_at = self.differed_at.max(index);
         }
-        if let Verdict::Diverged(fields) = &verdict {
-            let place = if fields.is_empty() {
-                String::new()
-            } else {
-                format!(" in `{}`", fields.join("`, `"))
-            };
-            self.divergence = Some(format!(
-                "at index {index} its state differs from that of a majority{place}; `doctor` says \
-                 how to repair it"
-            ));
+        let differs_from_leader =
+            leader.is_some_and(|to| self.reports.differ(self.node, to, index));
+        match &verdict {
+            Verdict::Agrees if index >= self.differed_at => self.divergence = None,
+            Verdict::Diverged(fields) => {
+                self.divergence = Some(describe_difference(index, "a majority", fields));
+                self.is_provisional = false;
+            }
+            Verdict::Disputed(fields) if differs_from_leader => {
+                self.divergence = Some(describe_difference(index, "the leader", fields));
+                self.is_provisional = !self.reports.are_complete(index, membership);
+            }
+            Verdict::Agrees | Verdict::Disputed(_) => {}
         }
         Some(verdict)
     }
+}
+
+fn describe_difference(index: Index, others: &str, fields: &[String]) -> String {
+    let place =
+        if fields.is_empty() { String::new() } else { format!(" in `{}`", fields.join("`, `")) };
+    format!(
+        "at index {index} its state differs from that of {others}{place}; `doctor` says how to \
+         repair it"
+    )
 }
 
 impl<C, R> Server<C, R> {
@@ -198,7 +217,7 @@ impl<C, R> Server<C, R> {
     pub(super) fn compute_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let applied = self.replica.applied();
         if self.has_state()
-            && !self.is_stopped()
+            && (!self.is_stopped() || (self.digests.is_provisional && self.follows_log()))
             && self.digests.begin(applied, &now.node.membership())
         {
             out.push(Effect::ComputeDigest);
@@ -218,7 +237,7 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Takes a member's report, and stops serving if this replica differs from a majority.
+    /// Takes a member's report, and stops or resumes serving.
     fn compare_digest(
         &mut self,
         now: Now<'_>,
@@ -227,14 +246,21 @@ impl<C, R> Server<C, R> {
         out: &mut Effects<C, R>,
     ) {
         let index = Index(report.index);
-        let Some(verdict) = self.digests.compare(from, report, &now.node.membership()) else {
+        self.digests.reports.record(from, report);
+        let leader =
+            if self.config.is_leaderless { now.node.named_leader() } else { self.leader() };
+        let is_serving =
+            |peer: &NodeId| self.releases().of(*peer).is_some_and(|peer| !peer.is_stopped());
+        // Under PBFT, one replica's word stops nobody.
+        let leader = leader.filter(is_serving).filter(|_| self.trusts_peers());
+        let Some(verdict) = self.digests.compare(index, &now.node.membership(), leader) else {
             return;
         };
         out.push(Effect::Note(Event::Compared(index, verdict)));
-        if let Some(reason) = self.digests.divergence() {
+        if let Some(reason) = self.digests.divergence().filter(|_| !self.digests.is_provisional) {
             out.push(Effect::MarkDiverged(reason.clone()));
-            self.report_stopped(out);
-            self.serve_reads(now, out);
         }
+        self.report_stopped(out);
+        self.serve_reads(now, out);
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     state::{
         divergence::{Report, Verdict},
         effects::{Item, sinks::SinkLimits},
+        history::{Builds, Entropy},
         releases::Release,
         replica::{
             AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Observation, Observer, Reply,
@@ -80,6 +81,10 @@ pub struct Config {
     pub command_bytes_max: usize,
     /// The latest version of the framework that this node reports. A simulation lowers it.
     pub framework_version: u32,
+    /// This node's build, and those whose commands it may run; `None` if it runs those of any build.
+    pub builds: Option<Builds>,
+    /// Random bytes, from which the group may take its secret. Without them, it makes no claims.
+    pub entropy: Option<Entropy>,
     /// The function that the simulation of a service wants to be told of each command.
     pub observer: Option<Observer>,
     /// The known bug of whole nodes that is put back.
@@ -117,6 +122,8 @@ impl Config {
             root: None,
             command_bytes_max: super::COMMAND_BYTES_MAX,
             framework_version: crate::state::replica::FRAMEWORK_VERSION,
+            builds: None,
+            entropy: None,
             observer: None,
             checks: None,
             is_first_release: false,
@@ -130,6 +137,7 @@ impl Config {
     /// Gives a new or restored replica its indexes, and what a simulation has configured.
     pub(super) fn prepare(&self, replica: &mut AnyReplica) {
         replica.build_indexes();
+        replica.set_builds(self.builds);
         replica.node_bugs = self.node_bugs();
         replica.observation = self.observer.map(Observation::new);
     }
@@ -278,8 +286,12 @@ pub enum Input<C, R> {
     /// The node has started a replica of a region, or has deleted it. The calls of this node go on.
     /// No result of an earlier effect may follow, except for the responses of peers.
     Replace(Option<Box<NewReplica>>),
+    /// The node begins to shut down, and may return with another build.
+    Leave,
     /// The node shuts down, so another one must lead.
     Resign,
+    /// The node has answered its callers, and proposes no further commands.
+    Close,
 }
 
 /// What a node without a current replica knows of a group.
@@ -331,6 +343,8 @@ pub enum Effect<C, R> {
     RestoreSnapshot(SnapshotId),
     /// Report to the protocol that the state is lost, so that a peer sends a snapshot.
     DiscardState,
+    /// Do the same, but keep the stored state until the snapshot has arrived.
+    FetchState,
     /// A read of a row has failed, and the server has dropped its replica.
     ReadFailed(ReadFailure),
     /// Drop a replaced state, which may take long.
@@ -413,7 +427,9 @@ pub enum Event {
     /// A call is sent as this entry.
     Attempted(CallId, Bytes),
     /// An entry was applied. `batched` is the number of its commands, if it is a batch.
-    Applied { entry: Decided, reply: Option<Reply>, batched: Option<u8> },
+    Applied { entry: Decided, reply: Option<Reply>, batched: Option<u8>, has_failure: bool },
+    /// A claim was applied, and the state is confirmed until the next entry.
+    Confirmed,
     /// A request to the protocol has ended.
     Answered { ticket: Ticket, is_query: bool, failure: Option<Failure> },
     /// An entry was refused because some replica could not apply it.
@@ -428,6 +444,8 @@ pub enum Event {
     ReleasesChanged,
     /// A command has written to this new field before the group uses it, so the value is lost.
     WriteDiscarded(&'static str),
+    /// A command was refused for the same reason.
+    WriteRefused(&'static str),
     /// The replica has stopped applying entries for this reason, or continues.
     Stopped(Option<String>),
     /// Whether the replica has all that was committed while it knew no leader.

@@ -29,6 +29,9 @@ impl<C, R> Server<C, R> {
     /// Returns the peer at which this node's requests queue for locks. Only a node that sees all of
     /// them can give each its turn. While nothing is locked, they are spared that detour.
     pub(super) fn arbiter(&self, now: Now<'_>) -> Option<NodeId> {
+        if let Some(confirmer) = self.confirmer() {
+            return Some(confirmer);
+        }
         let is_needed = self.leads() && self.replica.has_locks();
         if !is_needed || self.replica.node_bugs.has(NodeMutant::NoArbiter) {
             return None;

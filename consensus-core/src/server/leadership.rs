@@ -34,7 +34,11 @@ impl<C, R> Server<C, R> {
         if leader != self.client.leader() && !self.has_bug(Mutant::TimersBeforeRenewals) {
             self.timers.on_election(now.time);
         }
+        let is_other_leader = leader != self.client.leader();
         self.client.route(leader);
+        if is_other_leader {
+            self.drop_claims(now, out);
+        }
         if !self.leads() {
             self.decoded.clear();
             self.outbox.step_down();

@@ -14,6 +14,7 @@
 mod admission;
 mod backlog;
 mod byzantine;
+mod claims;
 mod decoded;
 mod digests;
 mod effects;
@@ -78,7 +79,9 @@ use crate::{
     },
     protocols::pbft,
     state::{
-        replica::{AnyReplica, Envelope, GroupCommand, Mutant, Rejection, Reply, VoterClocks},
+        replica::{
+            AnyReplica, Envelope, GroupCommand, Mutant, Rejection, Reply, Spare, VoterClocks,
+        },
         transaction,
     },
 };
@@ -104,6 +107,7 @@ pub struct Server<C, R> {
     reads: Reads,
     stamps: Stamps,
     releases: MemberReleases,
+    claims: claims::Claims,
     locks: Locks,
     digests: Digests,
     timers: Timers,
@@ -174,6 +178,7 @@ impl<C, R> Server<C, R> {
                 config.heartbeat,
             ),
             releases: MemberReleases::new(&config, &replica),
+            claims: Default::default(),
             locks: Locks::new(&config),
             digests: Digests::new(&config),
             timers: Timers::default(),
@@ -233,6 +238,8 @@ impl<C, R> Server<C, R> {
             Input::Watched => self.replica.note_changed_keys(),
             Input::Forward(route) => self.on_forward(now, route, out),
             Input::Replace(new) => self.on_replace(now, new, out),
+            Input::Leave => self.on_leave(out),
+            Input::Close => self.on_close(),
             Input::Resign => self.on_resign(out),
         }
     }
@@ -242,6 +249,7 @@ impl<C, R> Server<C, R> {
         self.held_until.take_if(|until| now.time >= *until);
         self.resume_paused(now, out);
         self.drop_abandoned_reads();
+        self.drop_abandoned_answers();
         self.tick_locks(now, out);
     }
 
@@ -253,6 +261,11 @@ impl<C, R> Server<C, R> {
     /// Returns the replica. Its state is the default one while it is [lent](Self::is_lent).
     pub fn replica(&self) -> &AnyReplica {
         &self.replica
+    }
+
+    /// Lets the replica keep spare copies. A host does this again for each new or restored replica.
+    pub fn set_spare(&mut self, spare: Box<dyn Spare>) {
+        self.replica.set_spare(spare);
     }
 
     /// Returns whether [`Input::Work`] has an effect.
@@ -274,6 +287,7 @@ impl<C, R> Server<C, R> {
             || self.admission.has_paused()
             || self.held_until.is_some()
             || self.region.has_held()
+            || self.claims_need_ticks()
     }
 
     /// Returns the time from which the server needs a tick for its timers or messages.
@@ -467,8 +481,8 @@ impl<C, R> Server<C, R> {
 
     /// Gives an entry its time stamp, and queues it for the protocol.
     fn propose(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
-        if self.awaits_quorum() {
-            let error = SubmitError::NotLeader { leader: self.leader() };
+        if self.awaits_quorum() || self.lacks_authority_for(&entry.command) {
+            let error = SubmitError::NotLeader { leader: self.other_leader() };
             return self.refuse(now, [entry.ticket], &error, out);
         }
         // The protocol may lead already, with votes that came after the clocks were last read.
@@ -493,7 +507,11 @@ impl<C, R> Server<C, R> {
             self.resume_held(now, out);
         }
         self.drive_effects(now, out);
+        if self.is_stopped() {
+            self.abandon_claims(now, out);
+        }
         self.flush_client(now, out);
+        self.pass_claims(now);
         self.flush_to_protocol(out);
     }
 
@@ -672,6 +690,8 @@ impl<C, R> Server<C, R> {
                 invariants::assert_after_entry(&self.config, &self.replica, &self.locks, checks);
             }
             let Some(entry) = entries.next() else { break };
+            // The host shows a confirmed state to its watchers, before the next entry follows.
+            let is_claim = reply.is_none() && entry.command.is_some();
             let applied = self.on_applied(now, entry, reply, out);
             self.read_between_locks(now, out);
             // All replicas compute the digest after the same entry, so the step ends there.
@@ -679,10 +699,13 @@ impl<C, R> Server<C, R> {
             if versions_before.program < self.replica.versions().program {
                 is_digest_due |= self.on_version_raised(versions_before);
             }
-            left = if is_digest_due { 0 } else { left.saturating_sub(applied) };
+            left = if is_digest_due || is_claim { 0 } else { left.saturating_sub(applied) };
         }
         if let Some(field) = self.replica.discarded_field.take() {
             out.push(Effect::Note(Event::WriteDiscarded(field)));
+        }
+        if let Some(field) = self.replica.refused_field.take() {
+            out.push(Effect::Note(Event::WriteRefused(field)));
         }
         if entries.len() > 0 {
             self.backlog.put_back(ProtocolOutput::Apply(entries));
@@ -707,6 +730,10 @@ impl<C, R> Server<C, R> {
         match (entry.ticket, &entry.command, &reply) {
             // The membership may have changed.
             (_, None, _) => self.releases.review_soon(),
+            (ticket, Some(_), None) => {
+                ticket.inspect(|ticket| self.note_end_of_entry(*ticket));
+                self.on_claim_applied(now, ticket, out)
+            }
             // The caller sends the command again, and another replica has its reply.
             (Some(ticket), ..) if self.withholds_replies() => {
                 self.refuse(now, [ticket], &SubmitError::LeadershipLost, out)
@@ -714,14 +741,16 @@ impl<C, R> Server<C, R> {
             // The entry waits until the transaction has ended.
             (Some(ticket), Some(command), Some(Err(Rejection::Locked))) if !is_signed(ticket) => {
                 self.locks.on_finished(ticket);
+                self.note_end_of_entry(ticket);
                 self.admit(now, Submission { ticket, command: command.clone() }, out);
             }
             (Some(ticket), _, Some(reply)) => self.reply(now, ticket, reply.clone(), out),
-            (None, ..) | (.., None) => {}
+            (None, ..) => {}
         }
         let batched = self.backlog.subtract(&entry);
         self.count_entry_as_load(&entry, batched.unwrap_or(1));
-        out.push(Effect::Note(Event::Applied { entry, reply, batched }));
+        let has_failure = self.replica.has_failure();
+        out.push(Effect::Note(Event::Applied { entry, reply, batched, has_failure }));
         batched.unwrap_or(1).into()
     }
 
@@ -753,6 +782,12 @@ impl<C, R> Server<C, R> {
     ) {
         self.locks.on_finished(ticket);
         self.admission.tickets_of_sinks.remove(&ticket);
+        self.note_end_of_entry(ticket);
+        let shows_state =
+            matches!(result, Ok(Answered { index: Some(_), .. }) | Err(Failure::Rejected(_)));
+        if self.replica.is_unconfirmed() && shows_state {
+            return self.hold_answer(ticket, result);
+        }
         let is_query = self.query(ticket).is_some();
         let failure = result.as_ref().err().cloned();
         out.push(Effect::Note(Event::Answered { ticket, is_query, failure }));
@@ -772,6 +807,9 @@ impl<C, R> Server<C, R> {
             }
             Some(Requester::CatchUp) => self.on_catch_up_answered(now, refusal, out),
             Some(Requester::Barrier) => self.awaits_barrier = false,
+            Some(Requester::Claim) => {
+                self.on_claim_refused(now, refusal.unwrap_or(&SubmitError::LeadershipLost), out)
+            }
             Some(Requester::Transfer) | None => {}
         }
     }

@@ -81,6 +81,7 @@ impl<C, R> Server<C, R> {
         let mut waiting = self.locks.step_down();
         waiting.extend(self.locks.take_reads());
         self.refuse(now, waiting, &SubmitError::NotLeader { leader: self.other_leader() }, out);
+        self.abandon_claims(now, out);
         self.serve_reads(now, out);
         true
     }

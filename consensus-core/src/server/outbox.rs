@@ -113,7 +113,9 @@ impl Outbox {
         replica: &AnyReplica,
         out: &mut Effects<C, R>,
     ) -> Option<Time> {
-        self.take_new_messages(replica);
+        if !replica.is_unconfirmed() {
+            self.take_new_messages(replica);
+        }
         let mut wake_at = None;
         for ((kind, name), recipient) in &mut self.recipients {
             if *kind == Kind::SinkMessage && replica.effects().is_suspended() {

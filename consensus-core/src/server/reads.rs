@@ -24,7 +24,7 @@ use crate::{
         read::{Read, ReadLevel},
     },
     state::{
-        replica::{Mutant, Rejection},
+        replica::{Mutant, Rejection, Versions},
         transaction::Blocked,
     },
 };
@@ -215,6 +215,10 @@ impl<C, R> Server<C, R> {
 
     fn set_caught_up(&mut self, has_caught_up: bool, out: &mut Effects<C, R>) {
         if self.reads.set_caught_up(has_caught_up) {
+            // Only now can a leader tell whether its group is new.
+            if self.replica.versions() == Versions::FIRST {
+                self.releases.review_soon();
+            }
             out.push(Effect::Note(Event::CaughtUp(has_caught_up)));
         }
     }

@@ -38,6 +38,7 @@ impl MemberReleases {
     pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
         let own_release = Release::of_type(replica.state_type(), replica.program())
             .with_key_lifetime(config.key_lifetime)
+            .with_build(config.builds.map(|builds| builds.own))
             .with_framework(config.framework_version);
         let known = Releases::new(own_release, config.version_max)
             .tolerating(config.faulty_max.unwrap_or(0));
@@ -180,6 +181,20 @@ impl MemberReleases {
         self.review_at = Some(now + RETRY);
     }
 
+    /// Does the same, unless a review is due earlier.
+    pub(super) fn review_within(&mut self, now: Time) {
+        self.review_at.get_or_insert(now + RETRY);
+    }
+
+    pub(super) fn set_leaving(&mut self) {
+        self.known.set_leaving();
+        self.review_soon();
+    }
+
+    pub(super) fn assume_own_framework(&mut self, is_assumed: bool) {
+        self.known.assumes_own_framework = is_assumed;
+    }
+
     pub(super) fn has_review(&self) -> bool {
         self.review_at.is_some()
     }
@@ -291,10 +306,8 @@ impl<C, R> Server<C, R> {
     #[inline]
     pub(super) fn check_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if self.releases.set_versions(self.rules().versions()) {
-            // The review proposes these entries, which the new versions may allow.
-            if self.missing_layout().is_some() || self.needs_number_jump(now) {
-                self.releases.review_soon();
-            }
+            // The review proposes the entries that the new versions allow.
+            self.releases.review_soon();
             out.push(Effect::Note(Event::ReleasesChanged));
         }
         if self.releases.take_review(now.time) {
@@ -305,6 +318,7 @@ impl<C, R> Server<C, R> {
     /// Lets a leader raise the group's versions, or pass on the leadership. A follower that has
     /// stopped because an entry was passed over discards its state, so that it gets a snapshot.
     fn review_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        self.review_claims(now, out);
         if !self.leads() {
             let reason = self.replica.stopped().map(|stopped| &stopped.reason);
             if matches!(reason, Some(StopReason::PassedOver { .. })) && !self.is_restoring() {
@@ -332,7 +346,7 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    fn may_propose_raise(&self) -> bool {
+    pub(super) fn may_propose_raise(&self) -> bool {
         self.replica.may_raise() && !self.awaits_span() && self.has_tried_upcast()
     }
 

@@ -86,6 +86,8 @@ impl<C, R> Server<C, R> {
         restored: Result<Box<AnyReplica>, String>,
         out: &mut Effects<C, R>,
     ) {
+        self.abandon_claims(now, out);
+        self.review_after_restore();
         match restored {
             Ok(mut replica) => {
                 // Entries were held if an earlier attempt has failed, as on a full disk.

@@ -29,6 +29,8 @@ pub(super) enum Requester<R> {
     Transfer,
     /// The server, which needs a barrier.
     Barrier,
+    /// The server, which makes a claim.
+    Claim,
 }
 
 pub(super) struct Tickets<R> {

@@ -13,10 +13,11 @@ use crate::{
     base::{interface::Interface, msgpack::write_reply},
     contract::read::ReadLevel,
     state::{
-        index::{IndexedStates, Indexes, LazyIndexes, Values},
+        index::{Definition, IndexedStates, Indexes, LazyIndexes, Values},
         items::Options,
         parts::{Key, Parts},
         state_machine::{Cx, StateError, StateMachine, read_state},
+        undo,
     },
 };
 
@@ -86,7 +87,9 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     const FIELDS: &'static [&'static str] = S::FIELDS;
     const IS_FAMILY: bool = true;
     const EFFECTS: Options = S::EFFECTS;
-    const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = S::ATOMIC_COMMANDS;
+    const INDEX_DEFINITIONS: &'static [Definition] = S::INDEX_DEFINITIONS;
+    const IS_INTERNAL: bool = S::IS_INTERNAL;
+    const ATOMIC_COMMANDS: &'static [&'static str] = S::ATOMIC_COMMANDS;
 
     fn delete_state(&mut self, key: &str) {
         let removed = self.states.remove(key);
@@ -161,7 +164,7 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
             cx.collected.is_new_key = true;
             S::default()
         });
-        self.indexes.change(last, state, is_new, |state| state.apply(cx, command))
+        self.indexes.change(last, state, is_new, |state| undo::apply(state, cx, command))
     }
 
     fn answer(&self, ForKey(key, query): Self::Query) -> S::Answer {
@@ -233,6 +236,10 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
 
     fn is_transactional(command: &str) -> bool {
         S::is_transactional(command)
+    }
+
+    fn reads_time(command: &str) -> bool {
+        S::reads_time(command)
     }
 
     fn refuses(reply: &S::Reply) -> bool {
@@ -307,7 +314,7 @@ impl LazyIndexes {
             && let Some(indexes) = self.0.get_mut()
         {
             indexes.begin_change(key, &values_of(key, (!is_new).then_some(&*state)));
-            // A command that panics keeps the changes that it has made, so these are indexed too.
+            // After a panic, the indexes must agree with whatever the state then is.
             let result = catch_unwind(AssertUnwindSafe(|| change(state)));
             indexes.end_change(key, &values_of(key, Some(&*state)));
             return result.unwrap_or_else(|panic| resume_unwind(panic));

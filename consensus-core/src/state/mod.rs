@@ -25,6 +25,9 @@ pub(crate) mod request;
 // Replies, and the reasons why there is none.
 pub(crate) mod reply;
 
+// The identity of an executable.
+mod build;
+
 // Why a replica applies no further entries.
 mod stopped;
 
@@ -44,17 +47,23 @@ pub mod scan;
 #[doc(hidden)]
 pub mod index;
 
+// The seed of a group's random numbers.
+pub(crate) mod secret;
+
 // The trait that users implement, and the context of a command.
 pub(crate) mod state_machine;
 
 // Undoes a command that fails.
-mod atomic;
+pub(crate) mod undo;
 
 // A family: many states of one type in a group.
 pub(crate) mod keyed;
 
 // Compares the states of replicas.
 pub mod divergence;
+
+// Keeps a new release from changing the results of earlier commands.
+pub(crate) mod history;
 
 // Why a snapshot cannot be restored.
 mod restore_error;

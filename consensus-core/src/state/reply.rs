@@ -15,6 +15,9 @@ use crate::{
 /// has received it.
 pub const REPLY_BYTES_MAX: usize = 2 << 20;
 
+/// The beginning of an encoded `Err`.
+pub(super) const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
+
 /// The result of a committed command or a query: the encoded reply, or the reason why there is
 /// none.
 pub type Reply = Result<Bytes, Rejection>;
@@ -23,12 +26,19 @@ pub type Reply = Result<Bytes, Rejection>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Rejection {
-    /// The command panicked, or its reply cannot be encoded without loss. Changes that the command
-    /// made before that are kept.
+    /// A query panicked, or a reply cannot be encoded without loss. The changes of a command are
+    /// kept. Before version 9 of the framework, this is also the result of a command that panics.
     #[error(
-        "the command panicked, or its reply cannot be encoded; the log of each node shows the cause"
+        "the call panicked, or its reply cannot be encoded; the log of each node shows the cause"
     )]
     Panicked,
+    /// The command panicked, or returned an error that cannot be encoded. It has changed nothing.
+    #[error("the command panicked, and was undone; the log of each node shows the cause")]
+    Undone,
+    /// The command writes to a field that the group's version of the program lacks. It has changed
+    /// nothing.
+    #[error("the command writes to a field that the group's version of the program lacks")]
+    NotYet,
     /// The reply is longer than [`REPLY_BYTES_MAX`].
     #[error("the reply is longer than {REPLY_BYTES_MAX} bytes")]
     ReplyTooLarge,
@@ -74,6 +84,8 @@ impl Rejection {
             Self::Panicked | Self::ReplyTooLarge | Self::ReplyDropped => Outcome::Applied,
             Self::AlreadyAnswered => Outcome::Unknown,
             Self::Malformed
+            | Self::Undone
+            | Self::NotYet
             | Self::UnknownSession
             | Self::SessionWindow
             | Self::RequestReused
@@ -167,6 +179,8 @@ impl Rejection {
             Self::Locked => 10,
             Self::Fenced => 11,
             Self::Moved => 12,
+            Self::Undone => 13,
+            Self::NotYet => 14,
         }
     }
 
@@ -184,6 +198,8 @@ impl Rejection {
             10 => Self::Locked,
             11 => Self::Fenced,
             12 => Self::Moved,
+            13 => Self::Undone,
+            14 => Self::NotYet,
             _ => return None,
         })
     }

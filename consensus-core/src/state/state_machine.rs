@@ -20,6 +20,7 @@ use crate::{
         items::{Collected, Options},
         parts::{Key, Parts},
         request::without_key,
+        secret::Secret,
     },
 };
 
@@ -63,8 +64,8 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
 
     /// Applies a committed command.
     ///
-    /// A panic is caught and becomes the command's result on every replica. Changes that were made
-    /// before the panic remain, so check the arguments before you change the state.
+    /// A command that panics is undone. So is one whose reply is the `Err` of a `Result`, or
+    /// [refuses](Self::refuses).
     fn apply(&mut self, cx: &mut Cx, command: Self::Command) -> Self::Reply;
 
     /// Answers a query.
@@ -83,6 +84,13 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     /// only for a command that uses neither its index nor its random numbers. `#[replicated]`
     /// returns true for the commands without a plain `Cx`.
     fn may_batch(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
+    /// Returns whether a command has changed nothing whenever it returns an error; no command by
+    /// default. Its errors then cost no copy of the state. `#[command(checks_first)]` sets it.
+    fn checks_first(command: &Self::Command) -> bool {
         let _ = command;
         false
     }
@@ -225,8 +233,15 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         false
     }
 
-    /// Returns whether a reply refuses a transaction. The transaction is then aborted, and the
-    /// command changes nothing.
+    /// Returns whether the command with this name may use the time of its [`Cx`]; every command by
+    /// default. A transaction takes further steps to give such commands of several groups one time.
+    fn reads_time(command: &str) -> bool {
+        let _ = command;
+        true
+    }
+
+    /// Returns whether a reply is a refusal. The command then changes nothing, and its transaction
+    /// is aborted.
     fn refuses(reply: &Self::Reply) -> bool {
         let _ = reply;
         false
@@ -236,13 +251,17 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     #[doc(hidden)]
     const IS_FAMILY: bool = false;
 
+    /// Whether this is a state of the framework, whose commands run no code of the user.
+    #[doc(hidden)]
+    const IS_INTERNAL: bool = false;
+
     /// What the macros know about the effects of the commands.
     #[doc(hidden)]
     const EFFECTS: Options = Options::NONE;
 
-    /// The commands that are marked `atomic`, each with the version from which that applies.
+    /// The commands that are marked `atomic`.
     #[doc(hidden)]
-    const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = &[];
+    const ATOMIC_COMMANDS: &'static [&'static str] = &[];
 
     /// The indexes of a family with states of this type.
     #[doc(hidden)]
@@ -251,7 +270,7 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     /// Adds the values that this state has under `key` in the index with this name.
     #[doc(hidden)]
     fn add_index_values(&self, key: &str, index: &str, values: &mut Values) {
-        let _ = (key, index, values);
+        values.add_place(key, index);
     }
 
     /// Returns the states of a family, if it has indexes.
@@ -361,10 +380,35 @@ pub struct Cx<S = ()> {
     pub(crate) collected: Collected,
     /// Whether this is a `Cx<Self>`.
     is_typed: bool,
-    /// Whether the next command is an atomic one that a transaction calls.
-    pub(super) is_undone_by_transaction: bool,
+    /// Whether the next command is marked `atomic`, and would be undone without the mark too.
+    pub(super) is_undone_by_caller: bool,
+    pub(crate) undo: Undo,
+    pub(super) failure: Option<Failure>,
+    pub(super) secret: Option<Secret>,
     pub(super) bugs: Bugs<NodeMutant>,
     state: PhantomData<fn() -> S>,
+}
+
+/// What happens to the state if a command fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Undo {
+    /// It stays as the command has left it.
+    Never,
+    /// It is copied before the command, and replaced by the copy.
+    FromCopy,
+    /// The same, and the promise of `checks_first` is tested.
+    Verified,
+    /// The replica rebuilds it.
+    ByReplica,
+}
+
+/// Where a command has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// Before it has changed anything, as `checks_first` promises.
+    BeforeChanges,
+    /// Possibly in the middle of its changes.
+    Anywhere,
 }
 
 impl<S> Cx<S> {
@@ -401,10 +445,10 @@ impl<S> Cx<S> {
         self.now
     }
 
-    /// Returns a random generator whose seed is the group and the command's position. It gives the
-    /// same numbers on every replica.
+    /// Returns a random generator that gives the same numbers on every replica.
     ///
-    /// Anyone who can read the log can predict them, so do not use them for secrets.
+    /// Its seed is derived from the command's position and a secret of the group. So only those who
+    /// can read the data directory or a backup can predict the numbers.
     pub fn rng(&mut self) -> &mut ChaCha12Rng {
         let group = self.group.0;
         let mut index = u128::from(self.index.0);
@@ -416,7 +460,7 @@ impl<S> Cx<S> {
             let (low, high) = seed.split_at_mut(16);
             low.copy_from_slice(&u128::from(group).to_le_bytes());
             high.copy_from_slice(&index.to_le_bytes());
-            ChaCha12Rng::from_seed(seed)
+            ChaCha12Rng::from_seed(self.secret.map_or(seed, |secret| secret.hide(self.index, seed)))
         })
     }
 
@@ -443,7 +487,10 @@ impl Cx {
             has_removed: false,
             collected: Collected::default(),
             is_typed: false,
-            is_undone_by_transaction: false,
+            is_undone_by_caller: false,
+            undo: Undo::Never,
+            failure: None,
+            secret: None,
             bugs: Bugs::default(),
             state: PhantomData,
         }
@@ -483,7 +530,10 @@ impl Cx {
             collected,
             rng: None,
             is_typed: true,
-            is_undone_by_transaction: false,
+            is_undone_by_caller: false,
+            undo: Undo::Never,
+            failure: None,
+            secret: self.secret,
             bugs: self.bugs,
             state: PhantomData,
         }

@@ -1,5 +1,6 @@
 //! The reasons why a replica stops applying entries, and how to continue.
 
+use super::build::Build;
 use crate::{base::codec::DecodeError, contract::log::Index};
 
 /// The point at which a replica stopped applying entries. It cannot read an entry, so it cannot do
@@ -67,4 +68,32 @@ pub enum StopReason {
         /// The entry.
         passed: Index,
     },
+    /// Another build has run the entry's commands, and this one might give other results.
+    #[error(
+        "another build of the program has run its commands, and this one might give other results. \
+         The node fetches the state from a peer that has it. If there is none, start the program \
+         with the SHA-256 {0} once, and stop it with SIGTERM. If that program is lost, start this \
+         one with `--replay-from {0}`"
+    )]
+    OtherBuild(Build),
+    /// This build has run commands with other results than their callers were given.
+    #[error(
+        "this build has run earlier commands with other results than the build that answered their \
+         callers: {0}. Go back to the previous release, which loses nothing. Then raise the \
+         version of the state, and make the change depend on `cx.version()`"
+    )]
+    OtherResults(String),
+    /// This program would lose or misread the group's data.
+    #[error(
+        "this release is not safe for the group's data, and has changed nothing. Go back to the \
+         previous release, and mend this one: {0}"
+    )]
+    UnsafeChange(String),
+}
+
+impl StopReason {
+    /// Returns whether the entry itself is sound, so that skipping it would lose data for nothing.
+    pub(crate) fn blames_release(&self) -> bool {
+        matches!(self, Self::OtherBuild(_) | Self::OtherResults(_) | Self::UnsafeChange(_))
+    }
 }

@@ -23,6 +23,22 @@ impl Versions {
         Self { framework: FRAMEWORK_VERSION, program }
     }
 
+    /// Returns whether a command that fails is undone, and a timer that fails leaves a dead letter.
+    pub fn undoes_failures(self) -> bool {
+        self.framework >= 9
+    }
+
+    /// Returns whether the log records which build runs its commands, the schema of the program,
+    /// and the secret for random numbers.
+    pub fn has_claims(self) -> bool {
+        self.framework >= 9
+    }
+
+    /// Returns whether a prepared branch can be tried again at a later time.
+    pub fn retimes_branches(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns the lower framework version and the lower program version: those that both nodes
     /// support.
     #[must_use]
@@ -38,4 +54,4 @@ impl Versions {
 ///
 /// A group uses a new version only when all its members support it: see
 /// [`GroupCommand::Raise`](crate::replica::GroupCommand).
-pub const FRAMEWORK_VERSION: u32 = 8;
+pub const FRAMEWORK_VERSION: u32 = 9;

@@ -393,6 +393,7 @@ fn a_lock_that_stays_aborts_the_split() {
     pair.transact(
         0,
         TransactionCommand::Prepare {
+            reports_time: false,
             id: TransactionId(1),
             home: GroupId(7),
             expires: WallTime(9),
@@ -450,8 +451,14 @@ fn settled_copy_commits_only_its_keys() {
         let id = TransactionId(1);
         let calls = ["a", "c"].map(|key| Call::Command(command(key, Add(1)))).into();
         let home = GroupId(7);
-        let prepare =
-            TransactionCommand::Prepare { id, home, expires: WallTime(9), waits: true, calls };
+        let prepare = TransactionCommand::Prepare {
+            reports_time: false,
+            id,
+            home,
+            expires: WallTime(9),
+            waits: true,
+            calls,
+        };
         let commit = TransactionCommand::Finish { id, decision: Decision::Commit };
         let mut early = Pair::new(None);
         early.transact(0, prepare);

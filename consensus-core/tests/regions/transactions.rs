@@ -98,6 +98,7 @@ impl User {
                             .enter(
                                 groups[at],
                                 Entry::Prepare {
+                                    reports_time: false,
                                     id,
                                     home,
                                     expires,

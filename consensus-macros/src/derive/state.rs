@@ -22,6 +22,14 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     let version = versions.version;
     let form = versions.form();
     let is_keyed = input.options.key.is_some();
+    let integer_keys = input.options.key.as_ref().map(|key| {
+        quote! {
+            const HAS_INTEGER_KEYS: bool = {
+                use #private::OtherKey as _;
+                #private::KeyProbe::<#key>::IS_INTEGER
+            };
+        }
+    });
     let trusted = input.fields.iter().enumerate().find(|(_, field)| field.options.trusted);
     let trusted = trusted.map(|(at, field)| {
         let name = field.ident.map_or_else(|| at.to_string(), Ident::to_string);
@@ -46,7 +54,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     let (_, types, _) = input.item.generics.split_for_impl();
     quote! {
         #[automatically_derived]
-        #[allow(deprecated, private_bounds, unused_variables, clippy::all, clippy::pedantic)]
+        #[allow(deprecated, private_bounds, unused_imports, unused_variables, clippy::all, clippy::pedantic)]
         #[diagnostic::do_not_recommend]
         impl #generics #private::Declared for #ident #types #clause {
             type Texts = #private::#texts;
@@ -58,6 +66,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             const FORM: u32 = #form;
             const FIELDS: &'static [&'static str] = &[#(#names),*];
             const IS_KEYED: bool = #is_keyed;
+            #integer_keys
             #trusted
             #merge
             #effects

@@ -76,7 +76,9 @@ pub(crate) struct Operation<'a> {
     pub(crate) internal: bool,
     /// Whether only the program itself may call the method.
     pub(crate) program_only: bool,
-    /// If a failure undoes the command: the version of the state from which it does.
+    /// Whether the command has changed nothing when it returns an error.
+    pub(crate) checks_first: bool,
+    /// If the command is marked `atomic`: the version of the state from which that applies.
     pub(crate) atomic_since: Option<LitInt>,
 }
 

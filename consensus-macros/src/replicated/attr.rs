@@ -78,7 +78,9 @@ pub(crate) struct Mark<'a> {
     pub(crate) internal: bool,
     /// Whether only the program itself may call the method.
     pub(crate) program_only: bool,
-    /// If a failure undoes the command: the version of the state from which it does.
+    /// Whether the command has changed nothing when it returns an error.
+    pub(crate) checks_first: bool,
+    /// If the command is marked `atomic`: the version of the state from which that applies.
     pub(crate) atomic_since: Option<LitInt>,
 }
 
@@ -101,6 +103,7 @@ impl<'a> Mark<'a> {
             transactional: false,
             internal: false,
             program_only: false,
+            checks_first: false,
             atomic_since: None,
         };
         let tokens = match &attribute.meta {
@@ -117,7 +120,7 @@ impl<'a> Mark<'a> {
         };
         let known: &[&str] = match kind {
             Kind::Command => {
-                &["name", "since", "trust", "tx", "internal", "atomic", "program_only"]
+                &["name", "since", "trust", "tx", "internal", "checks_first", "program_only"]
             }
             Kind::Query => &["name", "read", "program_only"],
         };
@@ -135,6 +138,9 @@ impl<'a> Mark<'a> {
                 }
                 ("tx", Kind::Command) => mark.transactional = errors.take(entry.flag()).is_some(),
                 ("internal", Kind::Command) => mark.internal = errors.take(entry.flag()).is_some(),
+                ("checks_first", Kind::Command) => {
+                    mark.checks_first = errors.take(entry.flag()).is_some()
+                }
                 ("atomic", Kind::Command) => mark.atomic_since = atomic_since(&entry, errors),
                 ("tx", Kind::Query) => errors.at_with_help(
                     &entry.key,

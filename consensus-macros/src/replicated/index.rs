@@ -151,16 +151,25 @@ fn type_in_module(kind: &Type, context: &Context<'_>) -> TokenStream {
 }
 
 /// Returns the items of `StateMachine` with which replicas keep the indexes.
-pub(crate) fn state_machine_items(context: &Context<'_>) -> Option<TokenStream> {
+pub(crate) fn state_machine_items(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
-    if block.indexes.is_empty() {
-        return None;
-    }
-    let definitions = block.indexes.iter().map(|index| {
+    let definitions = Vec::from_iter(block.indexes.iter().map(|index| {
         let cfgs = ast::cfgs(index.function);
         let definition = index.definition(private);
         quote!(#(#cfgs)* #definition)
-    });
+    }));
+    let declared = state::declared(context);
+    let constant = quote! {
+        const INDEX_DEFINITIONS: &'static [#private::core::index::Definition] =
+            if #declared::HAS_INTEGER_KEYS {
+                &[#(#definitions,)* #private::core::index::KEY_ORDER]
+            } else {
+                &[#(#definitions),*]
+            };
+    };
+    if block.indexes.is_empty() {
+        return constant;
+    }
     let arms = block.indexes.iter().map(|index| {
         let cfgs = ast::cfgs(index.function);
         let name = index.name();
@@ -173,8 +182,8 @@ pub(crate) fn state_machine_items(context: &Context<'_>) -> Option<TokenStream> 
             #name => #all.iter().for_each(|__value| __values.add(__value)),
         }
     });
-    Some(quote! {
-        const INDEX_DEFINITIONS: &'static [#private::core::index::Definition] = &[#(#definitions),*];
+    quote! {
+        #constant
 
         fn add_index_values(
             &self,
@@ -184,10 +193,10 @@ pub(crate) fn state_machine_items(context: &Context<'_>) -> Option<TokenStream> 
         ) {
             match __index {
                 #(#arms)*
-                _ => {}
+                _ => __values.add_place(__key, __index),
             }
         }
-    })
+    }
 }
 
 /// Returns the constant of `Replicated` that describes the indexes for HTTP and the lock file.

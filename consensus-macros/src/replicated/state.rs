@@ -98,7 +98,7 @@ fn digest_method(context: &Context<'_>) -> TokenStream {
     }
 }
 
-/// Returns the methods that convert replies to JSON, and describe their types for OpenAPI.
+/// Returns the items that convert replies to JSON, and describe them for OpenAPI and the schema.
 fn replies_method(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let (_, types, _) = context.generics.split_for_impl();
@@ -119,7 +119,18 @@ fn replies_method(context: &Context<'_>) -> TokenStream {
         let role = role(*kind);
         quote!(#(#cfgs)* #name => #private::json::typed::<<#message #types as #private::#role>::Reply>,)
     });
+    let reply_types = context.block.of(Kind::Command).map(|operation| {
+        let cfgs = operation.cfgs();
+        let Operation { name, message, .. } = operation;
+        quote!(#(#cfgs)* (#name, #private::EventType::of::<<#message #types as #private::Command>::Reply>()))
+    });
     quote! {
+        const REPLY_TYPES: &'static [(&'static str, #private::EventType)] = &[#(#reply_types),*];
+
+        fn argument_defaults() -> ::std::vec::Vec<(&'static str, &'static str, ::std::string::String)> {
+            <Self as #private::Commands>::defaults()
+        }
+
         fn add_reply_schemas(__schemas: &mut #private::Schemas) { #(#replies)* }
 
         fn reply_to_json(operation: &str) -> #private::json::ToJson {
@@ -148,6 +159,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let transactions = transactions::methods(context);
     let indexes = index::state_machine_items(context);
     let batches = batches(context, &command);
+    let checks_first = checks_first(context, &command);
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
         impl #generics #private::StateMachine for #state #clause {
@@ -176,6 +188,8 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             }
 
             #batches
+
+            #checks_first
 
             fn since(command: &str) -> u32 {
                 #since
@@ -226,15 +240,15 @@ fn effects(context: &Context<'_>) -> TokenStream {
     }
 }
 
-/// Returns the constant that lists the atomic commands for the lock file, if there are any.
+/// Returns the constant that lists the atomic commands, if there are any.
 fn atomic_commands(context: &Context<'_>) -> Option<TokenStream> {
     let commands = Vec::from_iter(context.block.of(Kind::Command).filter_map(|operation| {
-        let Operation { name, atomic_since: Some(since), .. } = operation else { return None };
+        let Operation { name, atomic_since: Some(_), .. } = operation else { return None };
         let cfgs = operation.cfgs();
-        Some(quote!(#(#cfgs)* (#name, #since)))
+        Some(quote!(#(#cfgs)* #name))
     }));
     (!commands.is_empty())
-        .then(|| quote!(const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = &[#(#commands),*];))
+        .then(|| quote!(const ATOMIC_COMMANDS: &'static [&'static str] = &[#(#commands),*];))
 }
 
 /// Returns the `match` from a query's name to its read level.
@@ -412,6 +426,26 @@ fn batches(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
             match *message {
                 #(#arms)*
                 _ => false,
+            }
+        }
+    })
+}
+
+/// Returns the method that names the commands whose errors need no undo, if there are any.
+fn checks_first(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
+    let commands = context.block.of(Kind::Command).filter(|operation| operation.checks_first);
+    let arms = Vec::from_iter(commands.map(|operation| {
+        let cfgs = operation.cfgs();
+        let message = &operation.message;
+        quote!(#(#cfgs)* #enumeration::#message(_) => true,)
+    }));
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn checks_first(message: &Self::Command) -> bool {
+                match *message {
+                    #(#arms)*
+                    _ => false,
+                }
             }
         }
     })

@@ -1,9 +1,9 @@
 //! The generated code for `#[command(tx)]`: which commands can be part of a transaction, and which
 //! replies refuse it.
 
-use proc_macro2::{Ident, Span, TokenStream};
-use quote::{quote, quote_spanned};
-use syn::{ReturnType, Type, spanned::Spanned};
+use proc_macro2::{Ident, Span, TokenStream, TokenTree};
+use quote::{ToTokens, quote, quote_spanned};
+use syn::{FnArg, Pat, ReturnType, Type, spanned::Spanned};
 
 use super::{
     ast::{self, Kind, Operation},
@@ -23,10 +23,23 @@ pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
     if names.is_empty() {
         return None;
     }
+    let timed = context.block.of(Kind::Command).filter(|operation| may_read_time(operation));
+    let timed = timed.map(|operation| {
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
+        quote!(#(#cfgs)* #name => true,)
+    });
     Some(quote! {
         fn is_transactional(command: &str) -> bool {
             match command {
                 #(#names)*
+                _ => false,
+            }
+        }
+
+        fn reads_time(command: &str) -> bool {
+            match command {
+                #(#timed)*
                 _ => false,
             }
         }
@@ -38,6 +51,33 @@ pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
                 _ => false,
             }
         }
+    })
+}
+
+/// The methods of `Cx` whose results do not depend on the time.
+const TIMELESS: [&str; 9] =
+    ["cancel", "delete", "emit", "index", "key", "number", "rng", "send", "version"];
+
+/// Returns whether a command does anything with its context but call these methods.
+fn may_read_time(operation: &Operation<'_>) -> bool {
+    let Some(FnArg::Typed(last)) = operation.function.sig.inputs.last() else { return false };
+    match &*last.pat {
+        _ if !operation.takes_cx => false,
+        Pat::Ident(cx) => has_other_use(operation.function.block.to_token_stream(), &cx.ident),
+        Pat::Wild(_) => false,
+        _ => true,
+    }
+}
+
+fn has_other_use(code: TokenStream, cx: &Ident) -> bool {
+    let tokens = Vec::from_iter(code);
+    tokens.iter().enumerate().any(|(place, token)| match token {
+        TokenTree::Group(group) => has_other_use(group.stream(), cx),
+        TokenTree::Ident(name) if name == cx => {
+            let is_timeless = |method: &Ident| TIMELESS.iter().any(|name| method == name);
+            !matches!(tokens.get(place + 2), Some(TokenTree::Ident(method)) if is_timeless(method))
+        }
+        TokenTree::Ident(_) | TokenTree::Punct(_) | TokenTree::Literal(_) => false,
     })
 }
 

@@ -155,6 +155,7 @@ fn operation<'a>(
         transactional: mark.transactional,
         internal: mark.internal,
         program_only: mark.program_only,
+        checks_first: mark.checks_first,
         atomic_since: mark.atomic_since.clone(),
     })
 }

@@ -238,7 +238,7 @@ fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
     }
     if effects.dead_letters > 0 {
         out.add(
-            format!("{name} has refused {} messages", effects.dead_letters),
+            format!("{name} has refused {} messages or timers", effects.dead_letters),
             format!("see `dead-letters list {name}`, and retry or drop them"),
         );
     }

@@ -328,7 +328,11 @@ fn read_effects(report: &EffectReport, gauges: &Gauges<'_>) {
         "The age of the oldest of them.",
         report.message_age_ms as f64 / 1e3,
     );
-    gauges.set("dead_letters", "Messages that the group has refused.", report.dead_letters as f64);
+    gauges.set(
+        "dead_letters",
+        "Messages and timers whose commands have failed.",
+        report.dead_letters as f64,
+    );
     gauges.set("suspended", "Whether the group waits for `resume`.", report.is_suspended);
 }
 

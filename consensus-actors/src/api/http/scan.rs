@@ -4,7 +4,7 @@ use std::{ops::Bound, sync::Arc};
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
-use consensus_core::Operation;
+use consensus_core::{Operation, scan::KeyRange};
 use serde::Deserialize;
 
 use super::{Request, admin::roots, calls, deadline, levels, lookup, read_parameters};
@@ -37,6 +37,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let session = levels::session(&request.http)?;
     let mut plan = ScanPlan::new(groups.iter().map(|group| session.attach(group.sink())).collect());
     plan.deadline = deadline(&request.http)?;
+    plan.has_integer_keys = groups[0].kind.has_integer_keys();
     let mut arguments = apply_range(request.parameters()?, &mut plan);
     let declared = groups[0].kind.state.interface.queries.iter().find(|known| known.name == query);
     if !declared.is_some_and(has_argument_order) {
@@ -51,7 +52,9 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     for (name, _) in &mut arguments {
         *name = name.strip_prefix("arg.").unwrap_or(name).to_owned();
     }
-    let reach = Reach::of_scan(&plan.unread_range());
+    // A rule compares texts, and a range of numbers may have any of these.
+    let texts = if plan.is_by_value() { KeyRange::default() } else { plan.unread_range() };
+    let reach = Reach::of_scan(&texts);
     plan.range.query = authorized_query(&request, &groups[0], reach, query, arguments)?;
     let to_json = has_query.then(|| (groups[0].kind.reply_to_json)(query));
     answer_with_page(plan.run().await?, to_json, &session)

@@ -63,8 +63,8 @@ pub enum Code {
     /// log output.
     SnapshotFailed,
     /// CX140: Your command, query or index method panicked, or its reply does not deserialize to
-    /// the same value. Find the bug in the node's log output. The command's changes remain on every
-    /// replica. Only an `atomic` command that panics is rolled back.
+    /// the same value. Find the bug in the node's log output. A command that panics has changed
+    /// nothing. The outcome says whether it was applied.
     Panicked,
     /// CX141: An earlier attempt of the command was applied, but its reply is no longer stored. Do
     /// not retry. Read the state if you need the result.

@@ -241,9 +241,18 @@ impl Error {
         let (code, message) = match rejection {
             Rejection::Panicked => (
                 Code::Panicked,
-                "the command panicked, or its reply cannot be decoded to the same value, on every \
-                 replica; see the log of a node. Its changes up to that point remain, unless it \
-                 panicked and is `atomic` in the version that its group uses",
+                "the command was applied, but its reply cannot be decoded to the same value; see \
+                 the log of a node. Before all members run release 0.2, this also means that the \
+                 command panicked, and has kept its changes up to that point",
+            ),
+            Rejection::Undone => (
+                Code::Panicked,
+                "the command panicked, and has changed nothing; see the log of a node",
+            ),
+            Rejection::NotYet => (
+                Code::NotYet,
+                "the command writes to a field that the group's version lacks, and has changed \
+                 nothing; call again when all members run this release",
             ),
             Rejection::Malformed => (
                 Code::InvalidArgument,
@@ -263,8 +272,7 @@ impl Error {
             ),
             Rejection::ReplyDropped => (
                 Code::AlreadyAnswered,
-                "the command was applied with this idempotency key before, and its reply is no \
-                 longer stored; read the state",
+                "the command was applied, but its reply is no longer stored; read the state",
             ),
             Rejection::Fenced => {
                 (Code::Fenced, "a newer task of the singleton has started; end this task")

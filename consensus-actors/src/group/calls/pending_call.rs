@@ -189,6 +189,8 @@ pub(crate) struct HostedGroupInfo {
     pub(crate) arbiter: Option<actix::ArbiterHandle>,
     pub(crate) id: GroupId,
     pub(crate) name: Arc<str>,
+    /// Returns whether the command with this name may read the time.
+    pub(crate) reads_time: fn(&str) -> bool,
     /// Whether it has a state for each key.
     pub(crate) has_keys: bool,
     #[cfg(feature = "workflows")]

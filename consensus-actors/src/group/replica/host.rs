@@ -88,6 +88,8 @@ pub(crate) struct ReplicaHost {
     is_working: bool,
     /// The number of commands that the last step has applied.
     applied: usize,
+    /// Whether a claim has just confirmed the state, so that streams and recipients may see it.
+    is_newly_confirmed: bool,
     /// Whether a warning about slow work was logged.
     has_warned: bool,
     pub(super) spans: Spans,
@@ -136,6 +138,7 @@ impl ReplicaHost {
             items: SortedMap::new(),
             is_working: false,
             applied: 0,
+            is_newly_confirmed: false,
             has_warned: false,
             watches: Watches::default(),
             notices: ChangeNotices::default(),
@@ -203,11 +206,7 @@ impl ReplicaHost {
     /// Takes the releases with which the peers host the region's family.
     pub(crate) fn on_family_releases(&mut self, releases: Vec<(NodeId, Release)>) {
         for (peer, release) in releases {
-            if self
-                .server
-                .releases()
-                .of(peer)
-                .is_none_or(|known| known.clone().stopped(false) != release)
+            if self.server.releases().of(peer).is_none_or(|known| !known.is_same_program(&release))
             {
                 self.input(Input::PeerRelease(peer, Box::new(release)));
             }
@@ -239,6 +238,7 @@ impl ReplicaHost {
             });
         }
         self.renew_standby();
+        self.renew_spare();
     }
 
     pub(super) fn on_stopped(&mut self) {
@@ -370,7 +370,8 @@ impl ReplicaHost {
     fn work(&mut self, now: Time) -> Time {
         let mut slice = Slice::begin(now, self.server.proposed());
         let before = self.replica().applied();
-        while self.server.has_work() && !slice.is_over() {
+        self.is_newly_confirmed = false;
+        while self.server.has_work() && !slice.is_over() && !self.is_newly_confirmed {
             let began = slice.now;
             // A traced entry is applied alone, within its span.
             let next =
@@ -476,7 +477,7 @@ impl ReplicaHost {
             status.feed.set_without_state(true);
             return false;
         }
-        if !status.feed.publish(self.server.replica()) {
+        if self.replica().is_unconfirmed() || !status.feed.publish(self.server.replica()) {
             return false;
         }
         let is_due = self.watches.run(
@@ -606,7 +607,7 @@ impl ReplicaHost {
                 Effect::TakeSnapshot(cut) => self.take_snapshot(*cut),
                 Effect::SkipSnapshot => self.skip_snapshot(),
                 Effect::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot),
-                Effect::DiscardState => self.report_to_protocol(Report::Lost),
+                Effect::DiscardState | Effect::FetchState => self.report_to_protocol(Report::Lost),
                 Effect::Free(replica) => (self.context.workers)(Box::new(move || drop(replica))),
                 Effect::MarkDiverged(reason) => self.mark_diverged(&reason),
                 Effect::Deliver(delivery) => self.deliver(*delivery),
@@ -817,9 +818,9 @@ impl ReplicaHost {
                     self.broadcast(Feature::Traces, Kind::Trace, &context);
                 }
             }
-            Event::Applied { entry, reply, batched } => {
+            Event::Applied { entry, reply, batched, has_failure } => {
                 self.applied += usize::from(batched.unwrap_or(1));
-                self.snapshots.on_applied(&entry, reply.as_ref());
+                self.snapshots.on_applied(&entry, reply.as_ref(), has_failure);
                 if self.context.spool.is_on() && !self.server.config().is_leaderless {
                     self.context.spool.add(self.context.group, &entry);
                 }
@@ -855,6 +856,8 @@ impl ReplicaHost {
                 }
             }
             Event::ReleasesChanged => self.on_releases_changed(),
+            Event::Confirmed => self.is_newly_confirmed = true,
+            Event::WriteRefused(field) => self.on_write_refused(field),
             Event::WriteDiscarded(field) => self.on_write_discarded(now, field),
             Event::Stopped(Some(reason)) => tracing::error!(
                 %node, %group, %reason,
@@ -892,7 +895,7 @@ impl ReplicaHost {
         let ReplicaContext { node, name: group, metrics, .. } = &self.context;
         let metrics = if entry.ticket.is_some() { metrics.as_ref() } else { None };
         let on_rejected = |rejection| {
-            if rejection == Rejection::Panicked {
+            if matches!(rejection, Rejection::Panicked | Rejection::Undone) {
                 tracing::error!(
                     %node, %group, index = entry.index.0,
                     "a command panicked; it has the same outcome on every replica"

@@ -13,6 +13,7 @@ mod new_calls;
 mod on_disk;
 mod slice;
 mod snapshots;
+pub(crate) mod spare;
 mod standby;
 mod updates;
 

@@ -20,7 +20,9 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{Job, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
+use super::{
+    Job, ReplicaContext, ReplicaHandle, ReplicaHost, spare::SpareCopies, standby::Standby,
+};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -53,6 +55,9 @@ pub(super) struct Snapshots {
     deferred: Vec<Job>,
     /// Whether the log says that a conversion keeps a pause of the group from ending.
     pub(super) has_explained_pause: bool,
+    pub(super) has_explained_refusal: bool,
+    /// The index of the last snapshot that this process has saved.
+    pub(super) saved_upto: Index,
     is_retry_planned: bool,
     pub(super) last_digest: Option<Box<Report>>,
 }
@@ -64,12 +69,14 @@ impl Snapshots {
 
     /// Counts an applied entry, and passes it on to the standby copy.
     #[inline]
-    pub(super) fn on_applied(&mut self, entry: &Decided, reply: Option<&Reply>) {
+    pub(super) fn on_applied(&mut self, entry: &Decided, reply: Option<&Reply>, has_failure: bool) {
         self.log_bytes +=
             ENTRY_BYTES + entry.command.as_ref().map_or(0, |command| command.len() as u64);
         // Only the serving state knows in advance which entries the group skips.
         let is_skipped = matches!(reply, Some(Err(Rejection::Malformed)));
-        if let Some(standby) = self.standby.take_if(|standby| is_skipped || !standby.push(entry)) {
+        if let Some(standby) =
+            self.standby.take_if(|standby| is_skipped || !standby.push(entry, has_failure))
+        {
             standby.discard();
         }
     }
@@ -209,6 +216,9 @@ impl ReplicaHost {
                 if saved.is_some() { &metrics.snapshots_taken } else { &metrics.snapshots_failed };
             counter.increment(1);
         }
+        if let Some(saved) = &saved {
+            self.snapshots.saved_upto = saved.id.index;
+        }
         self.answer_snapshot_waiters(saved.as_ref());
         if saved.is_none() {
             self.retry_snapshot_later();
@@ -328,6 +338,7 @@ impl ReplicaHost {
                 metrics.snapshots_loaded.increment(1);
             }
             self.renew_standby();
+            self.renew_spare();
             self.context.group_status.set_applied(self.replica().applied());
         }
     }
@@ -369,7 +380,11 @@ impl ReplicaHost {
     ) {
         let index = self.replica().applied();
         let is_stopped = self.server.is_stopped() && !ArchiveBug::DivergedBaseKept.is_back();
-        if !indexes.contains(&index) || is_stopped || self.server.is_restoring() {
+        if !indexes.contains(&index)
+            || is_stopped
+            || self.replica().is_unconfirmed()
+            || self.server.is_restoring()
+        {
             return;
         }
         let group = self.context.group;
@@ -413,6 +428,15 @@ impl ReplicaHost {
         if let Some(former) = std::mem::replace(&mut self.snapshots.standby, renewed) {
             former.discard();
         }
+    }
+
+    /// Lets a new or restored replica undo the commands on a large state from a spare copy.
+    pub(super) fn renew_spare(&mut self) {
+        let ReplicaContext { name, workers, data, storage, .. } = &self.context;
+        let scratch = data.as_ref().map(|data| data.join(format!("spare-{:x}.tmp", storage.0)));
+        let spare =
+            SpareCopies::boxed(Arc::clone(name), self.platform(), Arc::clone(workers), scratch);
+        self.server.set_spare(spare);
     }
 
     fn platform(&self) -> Arc<dyn Platform> {

@@ -25,8 +25,9 @@ type Job = Box<dyn FnOnce(&mut AnyReplica) + Send>;
 pub(super) struct Standby {
     queue: Arc<Mutex<Queue>>,
     workers: Workers,
-    /// The entries that follow those in the queue, and the bytes of their commands.
-    entries: Vec<Decided>,
+    /// The entries that follow those in the queue, each with whether a command in it has failed.
+    entries: Vec<(Decided, bool)>,
+    /// The bytes of their commands.
     bytes: usize,
 }
 
@@ -44,9 +45,9 @@ impl Standby {
 
     /// Adds an entry that the serving state has applied. Returns false if the copy is too far
     /// behind.
-    pub(super) fn push(&mut self, entry: &Decided) -> bool {
+    pub(super) fn push(&mut self, entry: &Decided, has_failure: bool) -> bool {
         self.bytes += entry.command.as_ref().map_or(0, |command| command.len());
-        self.entries.push(entry.clone());
+        self.entries.push((entry.clone(), has_failure));
         let is_full = self.entries.len() >= BATCH.0 || self.bytes >= BATCH.1;
         if is_full {
             self.with_copy(|_| {});
@@ -60,7 +61,8 @@ impl Standby {
         self.bytes = 0;
         let mut queue = lock(&self.queue);
         queue.jobs.push(Box::new(move |copy| {
-            for entry in entries.iter() {
+            for (entry, has_failure) in &entries {
+                copy.expect_success(!has_failure);
                 drop(copy.apply(entry));
             }
             read(copy);

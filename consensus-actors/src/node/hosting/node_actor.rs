@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use actix::{Actor, Addr, Context, Handler, Message};
+use consensus_core::internal::{Builds, Entropy};
 use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId,
     internal::withhold_approval, journal::Recovered, pbft::ByzantineConfig,
@@ -311,6 +312,23 @@ impl NodeActor {
         self.surroundings.platform.random().map_err(|error| {
             Error::new(Code::Disk, format!("cannot draw a random number: {error}"))
         })
+    }
+
+    pub(super) fn draw_entropy(&self) -> Result<Entropy> {
+        let mut bytes = [0; 32];
+        for part in bytes.chunks_mut(size_of::<u64>()) {
+            part.copy_from_slice(&self.draw()?.to_le_bytes());
+        }
+        Ok(Entropy(bytes))
+    }
+
+    /// Returns this node's build; `None` in memory, where no other can follow.
+    pub(in crate::node) fn builds(&self) -> Result<Option<Builds>> {
+        if self.data.is_none() {
+            return Ok(None);
+        }
+        let own = self.surroundings.platform.build()?;
+        Ok(Some(Builds { own, replayed: self.settings.replayed_builds() }))
     }
 
     /// Lets the log of a restored group begin at its seed.

@@ -299,6 +299,8 @@ impl NodeActor {
             settings.get(&ELECTION_TIMEOUT),
         );
         config.first_attempt = first_attempt;
+        config.builds = self.builds()?;
+        config.entropy = Some(self.draw_entropy()?);
         config.command_bytes_max = self.surroundings.limits.command_bytes;
         config.framework_version = self.surroundings.limits.framework_version;
         #[cfg(test)]
@@ -405,6 +407,7 @@ impl NodeActor {
         let info = HostedGroupInfo {
             id: group,
             name,
+            reads_time: kind.state.reads_time,
             has_keys: kind.has_keys,
             #[cfg(feature = "workflows")]
             is_workflow: kind.is_workflow(),

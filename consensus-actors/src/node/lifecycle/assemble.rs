@@ -193,6 +193,7 @@ pub(crate) fn assemble(
         erasures: Default::default(),
         announced_changes: AnnouncedChanges::default(),
         stop_switch: StopSwitch::default(),
+        is_saving: Arc::default(),
     });
     dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
     readiness::show_to_peers(&shared);

@@ -38,6 +38,7 @@ use std::{
     time::Duration,
 };
 
+use consensus_core::internal::Builds;
 use consensus_core::{
     GroupId, Outcome,
     identity::{Greeting, Process},
@@ -200,7 +201,10 @@ struct Opened {
 impl Opened {
     fn open(settings: &Settings, surroundings: &Surroundings, keys: Option<Keys>) -> Result<Self> {
         let data = surroundings.path(&settings.data);
-        let seed = Seed::open(&data)?.map(Arc::new);
+        // This reads the whole program once, which must not delay the node's thread.
+        let own = surroundings.platform.build()?;
+        let builds = Builds { own, replayed: settings.replayed_builds() };
+        let seed = Seed::open(&data)?.map(|seed| Arc::new(seed.replayed_by(builds)));
         if let Some(seed) = &seed {
             seed.check_first_start(&data, &*surroundings.platform)?;
         }

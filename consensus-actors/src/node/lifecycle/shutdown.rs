@@ -1,32 +1,49 @@
-//! Ends a node gracefully, within a time limit. The node accepts no more calls over HTTP, hands
-//! over the groups that it leads, answers requests in flight, and lets its journal write what is
-//! queued.
+//! Ends a node gracefully. The node accepts no more calls over HTTP, hands over the groups that it
+//! leads, answers requests in flight, and lets its journal write what is queued. It then saves
+//! snapshots, because its next build must not run the commands of this one.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::{group::hosted::Group, node::Shared, storage::journal::Records};
+use crate::{
+    base::runtime,
+    config::table::ELECTION_TIMEOUT,
+    group::{hosted::Group, replica::ReplicaHost},
+    node::Shared,
+    storage::journal::Records,
+};
 
 /// The pause before a group that could not hand over its leadership tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Prepares the end of the node, for at most `grace`. Returns true if everything that was queued
-/// for the disk has been written.
+/// The pause between two looks at a replica whose group is about to confirm its results.
+const CLOSE_PAUSE: Duration = Duration::from_millis(2);
+
+/// How long the last snapshots may take. `shutdown_grace` would be too short for a large state.
+const SAVE_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// How long the journal may take to show that its disk works, once the grace is over.
+const DISK_CHECK: Duration = Duration::from_secs(1);
+
+/// Prepares the end of the node. Only its snapshots may take longer than `grace`. Returns true if
+/// everything that was queued for the disk has been written.
 pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
     let until = Instant::now() + crate::base::duration::bounded(grace);
     shared.request_gate.close();
     let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();
     for group in &groups {
+        group.log.replica().run(ReplicaHost::leave);
         group.log.status.feed.close();
         if let Some(data) = group.eventual() {
             data.close_watches();
         }
     }
-    let handed_over: Vec<_> = groups
-        .iter()
-        .map(|group| crate::base::runtime::spawn(hand_over(Arc::clone(group))))
-        .collect();
+    let handed_over: Vec<_> =
+        groups.iter().map(|group| runtime::spawn(hand_over(Arc::clone(group)))).collect();
     let finish = async {
         for group in handed_over {
             group.await.ok();
@@ -34,6 +51,10 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
         shared.request_gate.wait_until_idle().await;
         for group in &groups {
             group.log.status.unless_hanging(group.idle()).await;
+        }
+        let closed_by = Instant::now() + shared.settings.current().get(&ELECTION_TIMEOUT);
+        for group in &groups {
+            close(group, closed_by).await;
         }
         records.flush().await;
         shared.identity.peer_table.flush().await;
@@ -45,7 +66,47 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
             "the node ends before its shutdown is complete; all answered commands are durable"
         );
     }
+    if is_complete || timeout(DISK_CHECK, records.flush()).await.is_ok() {
+        save_states(shared, &groups).await;
+    }
     is_complete
+}
+
+/// Waits until the group has opened its log for another build. It cannot without a majority.
+async fn close(group: &Group, until: Instant) {
+    while group.ask_replica(ReplicaHost::close).await == Some(false) && Instant::now() < until {
+        sleep(CLOSE_PAUSE).await;
+    }
+}
+
+/// Saves a snapshot of each group that has run commands since its last one.
+async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
+    let answered_by = Instant::now() + DISK_CHECK;
+    let mut snapshots = Vec::new();
+    for group in groups {
+        let is_needed = group.ask_replica(|host| {
+            host.close();
+            host.has_unsaved_commands()
+        });
+        if timeout_at(answered_by.max(Instant::now() + RETRY_PAUSE), is_needed).await
+            == Ok(Some(true))
+        {
+            snapshots.push((group, runtime::spawn(group.take_snapshot())));
+        }
+    }
+    shared.is_saving.store(true, Ordering::Release);
+    let saved_by = Instant::now() + SAVE_TIME_MAX;
+    for (group, snapshot) in snapshots {
+        let saved = timeout_at(saved_by, group.log.status.unless_hanging(snapshot)).await;
+        if !matches!(saved, Ok(Some(Ok(Ok(_))))) {
+            tracing::warn!(
+                node = %shared.id, group = %group.name,
+                "the last snapshot has failed; another build of the program must fetch the state \
+                 from a peer"
+            );
+        }
+    }
+    shared.is_saving.store(false, Ordering::Release);
 }
 
 /// Hands over the leadership of a group, unless this node does not lead it or no other node can.
@@ -53,7 +114,7 @@ async fn hand_over(group: Arc<Group>) {
     loop {
         match group.log.status.unless_hanging(group.resign()).await {
             Some(Ok(true) | Err(_)) | None => return,
-            Some(Ok(false)) => tokio::time::sleep(RETRY_PAUSE).await,
+            Some(Ok(false)) => sleep(RETRY_PAUSE).await,
         }
     }
 }

@@ -111,9 +111,16 @@ pub(crate) async fn shut_down_or_exit(node: &Node) {
     let grace = node.shared.settings.current().get(&SHUTDOWN_GRACE);
     let time_limit = bounded(grace) + OVERTIME;
     let id = node.shared.id;
+    let is_saving = Arc::clone(&node.shared.is_saving);
     let (shutting_down, shutdown_ended) = mpsc::channel::<()>();
     let exit_when_late = move || {
-        if shutdown_ended.recv_timeout(time_limit) == Err(RecvTimeoutError::Timeout) {
+        let is_late = |limit| shutdown_ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
+        let mut hangs = is_late(time_limit);
+        // The last snapshots have their own time limit.
+        while hangs && is_saving.load(Ordering::Acquire) {
+            hangs = is_late(OVERTIME) && (is_saving.load(Ordering::Acquire) || is_late(OVERTIME));
+        }
+        if hangs {
             tracing::warn!(
                 node = %id, ?time_limit,
                 "a thread of the node hangs, so the process ends without it; all answered \

@@ -38,7 +38,7 @@ pub(in crate::node) fn first_state(
     let build = || {
         seed.replace_by_result(group, kind, surroundings)?;
         let mut replica = kind.state.replica(group);
-        seed.build(&mut replica, group, kind, &*surroundings.platform).map(|()| replica)
+        seed.build(&mut replica, group, kind, &surroundings.platform).map(|()| replica)
     };
     let provide = || match (cut, rows) {
         (None, _) => build().map(Some),

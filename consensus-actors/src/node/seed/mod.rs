@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use consensus_core::internal::Builds;
 use consensus_core::{
     GroupId, Index, LogProtocol, Membership, Token, codec::Encode, regions::RegionKeys,
     snapshot::Cut, sorted::SortedMap, spans::Settlement,
@@ -72,6 +73,9 @@ pub(crate) struct Seed {
     pub(crate) decisions: BTreeMap<String, Bytes>,
     #[serde(skip)]
     directory: Option<DiskPath>,
+    /// The build of the node that runs the entries, and the others whose commands it may run.
+    #[serde(skip)]
+    replayed_by: Option<Builds>,
 }
 
 /// Returns what a node knows about the restore with which its cluster began. A founder has the
@@ -86,6 +90,10 @@ pub(in crate::node) fn restore_of(seed: Option<&Seed>, identity: &IdentityFile) 
 }
 
 impl Seed {
+    pub(in crate::node) fn replayed_by(self, builds: Builds) -> Self {
+        Self { replayed_by: Some(builds), ..self }
+    }
+
     /// Returns how the keys must be renewed for the new cluster, if the old one had keys.
     pub(crate) fn key_renewal(&self) -> Option<Renewal> {
         // The first index is the time of the restore in microseconds.
@@ -119,6 +127,7 @@ impl Seed {
             groups: BTreeSet::new(),
             decisions: BTreeMap::new(),
             directory: Some(directory.clone()),
+            replayed_by: None,
         };
         directory.create_directory()?;
         let written = fill(&mut seed).and_then(|()| seed.finish(data, header));

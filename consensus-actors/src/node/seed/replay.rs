@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     base::known_bugs::ArchiveBug,
-    group::hosted::HostedType,
+    group::{hosted::HostedType, replica::spare::SpareCopies},
     storage::{
         journal::FileDisk,
         rows::{Budget, DirectoryId, LoadError, Owner, ReplicaFile, SeedPart},
@@ -64,7 +64,7 @@ impl Seed {
         replica: &mut AnyReplica,
         group: GroupId,
         kind: &HostedType,
-        platform: &dyn Platform,
+        platform: &Arc<dyn Platform>,
     ) -> io::Result<()> {
         let mut parts = read_parts(&self.file_of(group))?;
         let mut ahead = Lookahead {
@@ -74,13 +74,21 @@ impl Seed {
         };
         let mut expected = None;
         if let Part::Replay(Replay { builds, digest }) = parts.peek()? {
-            check_build(builds, platform)?;
+            check_build(builds, &**platform)?;
             expected = digest.take();
             parts.next_part()?;
+        } else {
+            replica.set_builds(self.replayed_by);
         }
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
+        replica.set_spare(SpareCopies::boxed(
+            kind.name.into(),
+            Arc::clone(platform),
+            platform.new_pool(),
+            None,
+        ));
         let mut cluster = 0;
         while let Some(part) = parts.next_part()? {
             if let Some(report) = expected.take_if(|report| report.index == replica.applied().0) {
@@ -135,7 +143,7 @@ impl Seed {
         let file = self.file_of(group);
         let failure = format!("it cannot be restored from {}", file.display());
         let fill = move |replica: &mut AnyReplica| {
-            let built = seed.build(replica, group, kind, &*platform);
+            let built = seed.build(replica, group, kind, &platform);
             built.map_err(|error| LoadError::OtherProgram(format!("{failure}: {error}")))
         };
         SeedPart { cut, file, fill: Box::new(fill) }
@@ -166,7 +174,7 @@ impl Seed {
         let is_large = self.file_of(group).used_bytes() > bytes_max as u64;
         if !(cfg!(feature = "disk") && kind.has_keys && is_large) {
             let mut replica = kind.state.replica(group);
-            self.build(&mut replica, group, kind, &*surroundings.platform)?;
+            self.build(&mut replica, group, kind, &surroundings.platform)?;
             return read(&replica);
         }
         let owner =
@@ -182,7 +190,7 @@ impl Seed {
         read(&loaded.map_err(io::Error::other)?.replica)
     }
 
-    /// Replaces the file of a group from an archive by the state that it leads to. The file may be
+    /// Replaces the file of a group that has entries by the state that it leads to. The file may be
     /// needed again after the program was updated, and that could not replay it.
     pub(super) fn replace_by_result(
         &self,
@@ -191,11 +199,11 @@ impl Seed {
         surroundings: &Surroundings,
     ) -> io::Result<()> {
         let file = self.file_of(group);
-        if !matches!(read_parts(&file)?.peek()?, Part::Replay(_)) {
+        if !has_entries(&file)? {
             return Ok(());
         }
         let mut replica = kind.state.replica(group);
-        self.build(&mut replica, group, kind, &*surroundings.platform)?;
+        self.build(&mut replica, group, kind, &surroundings.platform)?;
 
         // Only a snapshot checks that its state can be read again.
         let directory = file.parent();
@@ -242,6 +250,16 @@ impl<R: Read> Lookahead<R> {
         }
         Ok(())
     }
+}
+
+fn has_entries(file: &DiskPath) -> io::Result<bool> {
+    let mut parts = read_parts(file)?;
+    while let Some(part) = parts.next_part()? {
+        if matches!(part, Part::Replay(_) | Part::Entry(_)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn apply(replica: &mut AnyReplica, entry: &Decided) -> io::Result<()> {

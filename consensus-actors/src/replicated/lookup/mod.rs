@@ -3,6 +3,7 @@
 //! This file has the typed interface. `plan.rs` asks the groups, and `consensus_core::index` has the
 //! indexes themselves.
 
+pub(super) mod key_order;
 pub(crate) mod plan;
 
 use std::{

@@ -131,6 +131,8 @@ impl StateMachine for Requests {
     type Query = Query;
     type Answer = usize;
 
+    const IS_INTERNAL: bool = true;
+
     const INTERFACE: Interface = Interface {
         commands: &[
             operation("Admit", "Asks what to do with a request. Used by `Once`."),

@@ -383,6 +383,8 @@ impl StateMachine for SagaStore {
     type Query = Query;
     type Answer = Answer;
 
+    const IS_INTERNAL: bool = true;
+
     const INTERFACE: Interface = Interface {
         commands: &[
             operation("Begin", "Starts a saga. Used by `Sagas::start`."),

@@ -153,7 +153,7 @@ impl World {
     }
 
     fn check_reply(&self, observed: &Observed<'_>, subject: &Subject, command: &[u8]) {
-        if observed.reply == Err(Rejection::Panicked)
+        if matches!(observed.reply, Err(Rejection::Panicked | Rejection::Undone))
             && !self.allows(Allowed::Panics)
             && let Some(panic) = panics::last()
         {
@@ -163,10 +163,19 @@ impl World {
             );
             self.fail(&panic.place, message, Some(subject.clone()));
         }
-        let is_refused = observed.reply.map_or(true, |reply| reply.starts_with(ERROR_PREFIX));
-        if observed.cause == Cause::Message && is_refused && !self.allows(Allowed::DeadLetters) {
+        let is_refused = match observed.reply {
+            Ok(reply) => reply.starts_with(ERROR_PREFIX),
+            // Such a command is tried again.
+            Err(rejection) => rejection != Rejection::NotYet,
+        };
+        let what = match observed.cause {
+            Cause::Message => "message",
+            Cause::Timer => "timer",
+            Cause::Call | Cause::Transaction => return,
+        };
+        if is_refused && !self.allows(Allowed::DeadLetters) {
             let message = format!(
-                "{subject} refuses the message {}, which becomes a dead letter\nIf that is \
+                "{subject} refuses the {what} {}, which becomes a dead letter\nIf that is \
                  intended, add `allow(dead_letters)`.",
                 describe::operation(command)
             );

@@ -16,6 +16,8 @@ use std::{
 };
 
 use actix::ArbiterHandle;
+use consensus_core::internal::Build;
+use sha2::{Digest, Sha256};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::{JoinHandle, LocalSet},
@@ -246,6 +248,15 @@ impl Platform for SimulatedPlatform {
 
     fn program_hash(&self) -> io::Result<String> {
         Ok(self.program.to_owned())
+    }
+
+    fn build(&self) -> io::Result<Build> {
+        Ok(Build(Sha256::digest(self.program).into()))
+    }
+
+    fn measured_since(&self, _: Instant) -> Duration {
+        let is_slow = lock(&self.random).chance(300);
+        if is_slow { Duration::from_millis(10) } else { Duration::ZERO }
     }
 
     fn run_blocking(&self, job: Job) {

@@ -272,6 +272,8 @@ impl StateMachine for Directory {
     type Query = ();
     type Answer = ();
 
+    const IS_INTERNAL: bool = true;
+
     const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
 
     fn apply(&mut self, _: &mut Cx, command: Command) {

@@ -115,7 +115,11 @@ fn apply<S: StateMachine + Mergeable>(edit: &mut Edit, cx: &mut Cx, command: &[u
         return Err(Failure::NotYet(since));
     }
     let mut state = load::<S>(&edit.record)?;
-    let reply = encode(&state.apply(cx, decode(command)?))?;
+    let reply = state.apply(cx, decode(command)?);
+    if crate::state::undo::is_error(&reply) {
+        return encode(&reply);
+    }
+    let reply = encode(&reply)?;
     edit.last = cx.last_dot();
     state.store(&mut FieldWriter { edit, path: Vec::new(), is_new: false })?;
     Ok(reply)

@@ -150,6 +150,8 @@ impl StateMachine for Metadata {
     type Query = ();
     type Answer = ();
 
+    const IS_INTERNAL: bool = true;
+
     const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
 
     fn apply(&mut self, _: &mut Cx, command: MetadataCommand) {

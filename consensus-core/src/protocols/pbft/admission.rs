@@ -83,6 +83,11 @@ impl State {
                 || self.config.has_bug(Mutant::EntryShared))
             && match GroupCommand::in_entry(entry) {
                 None => true,
+                Some(command)
+                    if command.transaction().is_some_and(|entry| entry.concerns_time()) =>
+                {
+                    false
+                }
                 Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,
                 Some(GroupCommand::Effect(command)) => match command {
                     EffectCommand::Delete(_) | EffectCommand::Fenced { .. } => true,
@@ -103,6 +108,7 @@ impl State {
                 Some(
                     GroupCommand::DemandDecision { .. }
                     | GroupCommand::JumpNumbers
+                    | GroupCommand::Claim(_)
                     | GroupCommand::DropExpired { history_age: None }
                     | GroupCommand::ScopedTransaction(..),
                 ) => is_replica && self.pace.is_some(),

@@ -23,6 +23,8 @@ pub(crate) struct EffectModel {
     /// The messages that the group has applied itself, in order.
     pub(crate) applied: Vec<Item>,
     pub(crate) dead_letters: usize,
+    /// The keys and names of the timers that have a dead letter.
+    failed_timers: BTreeSet<(Vec<u8>, Vec<u8>)>,
 }
 
 impl EffectModel {
@@ -55,6 +57,12 @@ impl EffectModel {
             (pending.time(), pending.revision()) < (timer.time(), timer.revision())
         });
         self.timers.insert(place, timer);
+    }
+
+    pub(crate) fn add_failed_timer(&mut self, timer: &Item) {
+        self.counter += 1;
+        let is_first = self.failed_timers.insert((timer.key().to_vec(), timer.name().to_vec()));
+        self.dead_letters += usize::from(is_first);
     }
 
     pub(crate) fn next_time(&self) -> Option<WallTime> {

@@ -29,6 +29,7 @@ use crate::{
     },
     state::{
         effects::{EFFECTS_FROM, EffectCommand},
+        items::Collected,
         replica::{
             AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
             Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, commuting_key,
@@ -354,6 +355,8 @@ impl<'a> Replay<'a> {
             Rejection::RequestReused
             | Rejection::Malformed
             | Rejection::Panicked
+            | Rejection::Undone
+            | Rejection::NotYet
             | Rejection::ReplyTooLarge
             | Rejection::Fenced
             | Rejection::Moved
@@ -377,13 +380,20 @@ impl<'a> Replay<'a> {
         let counter = (framework >= EFFECTS_FROM).then_some(self.effects.counter);
         let position = Position { group, index, now, version: program, counter };
         let kept_fields = self.kept.as_deref();
+        let undoes_failures = self.versions.undoes_failures();
         let run = |state: &mut Box<dyn AnyState>| {
             let mut cx = Cx::new(group, index, now).with_version(program).with_counter(counter);
             let reply = match (&calls, &deleted) {
                 (Some(calls), _) => {
                     return transactional::execute(
                         state,
-                        Site { position, kept_fields, observer: None },
+                        Site {
+                            position,
+                            kept_fields,
+                            observer: None,
+                            refuses_new_fields: false,
+                            secret: None,
+                        },
                         calls,
                     );
                 }
@@ -393,7 +403,20 @@ impl<'a> Replay<'a> {
                     encode_reply(&mut Vec::new(), &(), true)
                 }
                 (None, None) => {
-                    state.apply_encoded(command, &mut cx, framework >= 1).map(|(reply, _)| reply)
+                    let before = undoes_failures.then(|| state.copy(None));
+                    let applied = state.apply_encoded(command, &mut cx, framework >= 1);
+                    let has_failed = applied
+                        .as_ref()
+                        .map_or(true, |(reply, refuses)| *refuses || is_error(reply));
+                    match before.filter(|_| has_failed) {
+                        Some(before) => {
+                            *state = before;
+                            let counter = cx.collected.counter;
+                            let reply = applied.map(|(reply, _)| reply).or(Err(Rejection::Undone));
+                            return (reply, Collected { counter, ..Collected::default() });
+                        }
+                        None => applied.map(|(reply, _)| reply),
+                    }
                 }
             };
             kept_fields.inspect(|kept| state.keep_fields(kept));
@@ -441,7 +464,7 @@ impl<'a> Replay<'a> {
                 for message in messages {
                     if !self.effects.applied.contains(&message) {
                         let reply = self.apply(index, message.value(), &[])?;
-                        if !reply.is_ok_and(|encoded| operation_name(&encoded) != Some("Err")) {
+                        if !reply.is_ok_and(|encoded| !is_error(&encoded)) {
                             self.effects.counter += 1;
                             self.effects.dead_letters += 1;
                         }
@@ -466,7 +489,11 @@ impl<'a> Replay<'a> {
                     .state_type()
                     .is_family
                     .then(|| with_key(&timer.key_text(), timer.value()));
-                self.apply(index, keyed.as_deref().unwrap_or_else(|| timer.value()), &[])?.ok();
+                let reply =
+                    self.apply(index, keyed.as_deref().unwrap_or_else(|| timer.value()), &[])?;
+                if self.versions.undoes_failures() && !reply.is_ok_and(|reply| !is_error(&reply)) {
+                    self.effects.add_failed_timer(&timer);
+                }
                 fired += 1;
             }
         }
@@ -509,6 +536,7 @@ impl<'a> Replay<'a> {
             GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
             GroupCommand::DemandDecision { .. }
             | GroupCommand::JumpNumbers
+            | GroupCommand::Claim(_)
             | GroupCommand::DropExpired { .. }
             | GroupCommand::Repair(_)
             | GroupCommand::HandOver(_)
@@ -696,7 +724,12 @@ fn check_outcomes(
 #[inline]
 fn is_refusal(rejection: Rejection) -> bool {
     match rejection {
-        Rejection::Panicked | Rejection::ReplyTooLarge | Rejection::ReplyDropped => false,
+        // These were executed, and their sessions remember that.
+        Rejection::Panicked
+        | Rejection::Undone
+        | Rejection::NotYet
+        | Rejection::ReplyTooLarge
+        | Rejection::ReplyDropped => false,
         Rejection::Malformed
         | Rejection::UnknownSession
         | Rejection::AlreadyAnswered
@@ -707,4 +740,8 @@ fn is_refusal(rejection: Rejection) -> bool {
         | Rejection::Moved
         | Rejection::Locked => true,
     }
+}
+
+fn is_error(reply: &[u8]) -> bool {
+    operation_name(reply) == Some("Err")
 }

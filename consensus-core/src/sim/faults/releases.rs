@@ -144,7 +144,11 @@ impl<P: LogProtocol> World<'_, P> {
             && self.script.rollout.is_some_and(|rollout| match &reason {
                 StopReason::OlderProgram { .. } | StopReason::OlderFramework { .. } => true,
                 StopReason::UnreadableCommand { .. } => rollout.is_version_forgotten,
-                StopReason::UnreadableEntry(_) | StopReason::PassedOver { .. } => false,
+                StopReason::UnreadableEntry(_)
+                | StopReason::PassedOver { .. }
+                | StopReason::OtherBuild(_)
+                | StopReason::OtherResults(_)
+                | StopReason::UnsafeChange(_) => false,
             });
         if is_checked && !may_stop {
             let what = format!("{node} stops at entry {index} without a valid reason: {reason}");

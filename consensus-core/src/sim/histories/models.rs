@@ -10,6 +10,7 @@ use crate::{
     base::{msgpack::read_value, time::WallTime},
     contract::{log::Index, process::GroupId},
     state::state_machine::{Cx, StateMachine},
+    state::{state_machine::Undo, undo},
 };
 
 /// A call on one key of an object.
@@ -268,7 +269,8 @@ impl<S: StateMachine> Model for Machine<S> {
             MachineCall::Command(command) => {
                 let mut cx = Cx::new(GroupId(0), Index::ZERO, WallTime::default());
                 let command = read_value(command).ok()?;
-                rmp_serde::to_vec_named(&state.apply(&mut cx, command))
+                cx.undo = Undo::FromCopy;
+                rmp_serde::to_vec_named(&undo::apply(&mut state, &mut cx, command))
             }
             MachineCall::Query(query) => {
                 let query = read_value(query).ok()?;

@@ -379,7 +379,7 @@ impl<P: LogProtocol> World<'_, P> {
                 self.queue_snapshot_job(node, SnapshotJob::Skip)
             }
             Effect::RestoreSnapshot(snapshot) => self.restore(node, snapshot)?,
-            Effect::DiscardState => {
+            Effect::DiscardState | Effect::FetchState => {
                 self.step(node, process::Input::Snapshot(snapshot::Report::Lost))?
             }
             Effect::Note(event) => self.on_server_event(node, event)?,
@@ -474,7 +474,7 @@ impl<P: LogProtocol> World<'_, P> {
         use server::Event;
         match event {
             Event::Attempted(call, entry) => self.record_identities(node, call, entry),
-            Event::Applied { entry, reply, batched } => {
+            Event::Applied { entry, reply, batched, .. } => {
                 if batched.is_some() && entry.ticket.is_some() {
                     self.engine.counts.count_incident(Incident::Batch);
                 }
@@ -506,6 +506,8 @@ impl<P: LogProtocol> World<'_, P> {
             | Event::VoterTime(_)
             | Event::TimeAdvanced
             | Event::WriteDiscarded(_)
+            | Event::WriteRefused(_)
+            | Event::Confirmed
             | Event::Transactions(_)
             | Event::Evidence(_)
             | Event::SnapshotDeclined => {}

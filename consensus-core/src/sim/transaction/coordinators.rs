@@ -222,6 +222,7 @@ impl<const LAZY: bool> World<LAZY> {
                 | Effect::Read(_)
                 | Effect::Prepare { .. }
                 | Effect::Check(_)
+                | Effect::Retime(_)
                 | Effect::Commit
                 | Effect::Finish(..)
                 | Effect::Forget => self.send_effect(id, effect),
@@ -369,6 +370,7 @@ impl Attempt {
                 let query = TransactionQuery::Read(part(at)?.queries()).to_request();
                 return Some((group(at), Content::Query(query), deadline));
             }
+            Effect::Retime(_) => unreachable!("no simulated call reads the time"),
             Effect::Check(at) => {
                 let queries = part(at)?.queries();
                 let since = self.replies.get(at)?.1;
@@ -380,7 +382,18 @@ impl Attempt {
                 let to = group(participant);
                 self.is_home_prepared |= to == home;
                 let home = id_of(home);
-                (to, TransactionCommand::Prepare { id, home, expires, waits, calls }, deadline)
+                (
+                    to,
+                    TransactionCommand::Prepare {
+                        reports_time: false,
+                        id,
+                        home,
+                        expires,
+                        waits,
+                        calls,
+                    },
+                    deadline,
+                )
             }
             Effect::Commit => (home, self.commit(id), deadline),
             Effect::Resolve => (home, TransactionCommand::Resolve { id, expires }, Time::MAX),

@@ -30,6 +30,7 @@ use crate::{
     },
     contract::{process::GroupId, read::ReadLevel},
     state::{
+        history::Description,
         index::IndexedStates,
         items::Options,
         parts::{Key, Parts},
@@ -37,6 +38,7 @@ use crate::{
         reply::{Rejection, Reply, append_reply, encode_reply},
         request::Call,
         state_machine::{Cx, StateError, StateMachine, operation_name},
+        undo,
         versions::Versions,
     },
 };
@@ -45,7 +47,7 @@ use crate::{
 pub type AnyReplica = Replica<dyn AnyState>;
 
 /// The items of a [`StateMachine`] that need no state, as values.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct StateType {
     /// [`StateMachine::INTERFACE`].
     pub interface: Interface,
@@ -57,6 +59,12 @@ pub struct StateType {
     pub read_level: fn(&str) -> ReadLevel,
     /// [`StateMachine::is_transactional`].
     pub is_transactional: fn(&str) -> bool,
+    /// [`StateMachine::reads_time`].
+    pub reads_time: fn(&str) -> bool,
+    /// Returns whether a text is a key of the family; `None` if every text is.
+    pub is_key: Option<fn(&str) -> bool>,
+    /// What the host knows about the types of the program; `None` if they are not compared.
+    pub description: Option<Description>,
     /// Returns whether the program can read entries. It does not depend on a group's state, so all
     /// replicas of a release agree (PBFT-P14).
     pub can_read: fn(&[Bytes]) -> bool,
@@ -70,7 +78,9 @@ pub struct StateType {
     pub(crate) locate: fn(&mut dyn Read, StateError) -> StateError,
     pub(crate) default: fn() -> Box<dyn AnyState>,
     pub(crate) is_family: bool,
-    atomic_commands: &'static [(&'static str, u32)],
+    /// [`StateMachine::IS_INTERNAL`].
+    pub is_internal: bool,
+    atomic_commands: &'static [&'static str],
     pub(super) since: fn(&str) -> u32,
     /// Creates the place for a single command, or for a batch of so many.
     pub(super) commands: fn(Option<usize>) -> Box<dyn Commands>,
@@ -86,6 +96,9 @@ impl StateType {
                 optional_arguments: S::optional_arguments,
                 read_level: S::read_level,
                 is_transactional: S::is_transactional,
+                reads_time: S::reads_time,
+                is_key: None,
+                description: None,
                 can_read: can_read::<S>,
                 effects: S::EFFECTS,
                 fields: S::FIELDS,
@@ -98,6 +111,7 @@ impl StateType {
                 locate: locate::<S>,
                 default: || Box::new(S::default()),
                 is_family: S::IS_FAMILY,
+                is_internal: S::IS_INTERNAL,
                 atomic_commands: S::ATOMIC_COMMANDS,
                 since: S::since,
                 commands: |batch| Box::new(Typed::<S>::new(batch)),
@@ -132,8 +146,9 @@ impl StateType {
     }
 
     /// Returns whether an encoded command is a `#[command(atomic)]`.
+    #[inline]
     pub(crate) fn is_atomic(&self, command: &[u8]) -> bool {
-        self.atomic_commands.iter().any(|(name, _)| operation_name(command) == Some(name))
+        self.atomic_commands.iter().any(|name| operation_name(command) == Some(name))
     }
 
     /// Returns the key of a call, unless decoding the call fails or panics.
@@ -141,7 +156,14 @@ impl StateType {
         catch_unwind(|| (self.key_of)(call)).ok().flatten()
     }
 
-    fn check_entries(&'static self, entries: &[Bytes]) -> bool {
+    /// Returns whether the commands are the user's. The framework's own need no undo, and have the
+    /// same results in every build.
+    pub const fn runs_user_code(&self) -> bool {
+        !self.is_internal && !self.effects.is_workflow()
+    }
+
+    /// Does what [`Self::can_read`] does.
+    pub fn check_entries(&'static self, entries: &[Bytes]) -> bool {
         let mut replica = self.replica(GroupId(0));
         replica.set_versions(Versions::known(self.program.version()));
         entries.iter().all(|entry| replica.check_entry(entry).is_ok())
@@ -163,6 +185,8 @@ fn can_read<S: StateMachine>(entries: &[Bytes]) -> bool {
 pub trait AnyState: Any + Send {
     /// Returns the type.
     fn state_type(&self) -> &'static StateType;
+    /// Returns the state as a trait object, also if its own type is not sized.
+    fn erased(&mut self) -> &mut dyn AnyState;
     /// Removes and applies the first command, and appends its reply to `out`.
     fn apply_first(
         &mut self,
@@ -267,6 +291,36 @@ impl dyn AnyState {
         (self as &dyn Any).downcast_ref().expect(SAME_TYPE)
     }
 
+    /// Takes a state from `source`: in a family the state of `key`, and otherwise the only one. That
+    /// leaves the former state in `source`, unless this is a family.
+    pub fn replace_state(&mut self, key: &str, source: &mut dyn AnyState) {
+        if self.state_type().is_family {
+            self.remove_state(key);
+            self.take_states(source);
+        } else {
+            self.exchange(source);
+        }
+    }
+
+    /// Returns whether this is a family.
+    pub fn is_family(&self) -> bool {
+        self.state_type().is_family
+    }
+
+    /// Frees the state, and reads one that this program has written.
+    ///
+    /// # Errors
+    /// The input is no such state.
+    pub fn reload(&mut self, input: &mut dyn Read) -> Result<(), StateError> {
+        self.exchange(&mut *(self.state_type().default)());
+        self.read_from(self.state_type().program.form(), input)
+    }
+
+    /// Copies the state of `key`, or the only state.
+    pub fn copy_state(&self, key: &str) -> Box<dyn AnyState> {
+        self.copy(self.state_type().is_family.then(|| Parts::of_state(key)).as_ref())
+    }
+
     /// Encodes the state, and checks that the bytes decode to an equal one. So a state that would
     /// not survive its encoding is noticed while it still exists. `form` is that of the program.
     pub(super) fn encode_checked(&self, form: u32) -> Result<Vec<u8>, String> {
@@ -297,6 +351,10 @@ impl<S: StateMachine> AnyState for S {
         StateType::of::<S>()
     }
 
+    fn erased(&mut self) -> &mut dyn AnyState {
+        self
+    }
+
     fn apply_first(
         &mut self,
         commands: &mut dyn Commands,
@@ -306,7 +364,7 @@ impl<S: StateMachine> AnyState for S {
     ) -> Result<(), Rejection> {
         let commands: &mut Typed<S> = (commands as &mut dyn Any).downcast_mut().expect(SAME_TYPE);
         let command = commands.pop().ok_or(Rejection::Panicked)?;
-        catch_panic(|| append_reply(out, &self.apply(cx, command), is_checked))
+        catch_panic(|| append_reply(out, &apply_or_undo(self, cx, command), is_checked))
     }
 
     fn apply_encoded(
@@ -316,7 +374,8 @@ impl<S: StateMachine> AnyState for S {
         is_checked: bool,
     ) -> Result<(Bytes, bool), Rejection> {
         catch_panic(|| {
-            let reply = self.apply(cx, decode_command::<S>(command).ok_or(Rejection::Malformed)?);
+            let command = decode_command::<S>(command).ok_or(Rejection::Malformed)?;
+            let reply = apply_or_undo(self, cx, command);
             let scratch = &mut Vec::with_capacity(SHORT_REPLY_BYTES);
             Ok((encode_reply(scratch, &reply, is_checked)?, S::refuses(&reply)))
         })
@@ -422,6 +481,12 @@ impl<S: StateMachine> AnyState for S {
     fn is_reordering_of(&self, saved: &mut dyn Read, nils: &Nils) -> bool {
         is_reordered(self, saved, nils)
     }
+}
+
+#[inline]
+fn apply_or_undo<S: StateMachine>(state: &mut S, cx: &mut Cx, command: S::Command) -> S::Reply {
+    // A family undoes the command on the state of its key.
+    if const { S::IS_FAMILY } { state.apply(cx, command) } else { undo::apply(state, cx, command) }
 }
 
 /// After a panic the state is the same on every replica, so it is sound to continue with it.

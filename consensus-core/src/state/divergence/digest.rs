@@ -29,6 +29,12 @@ pub struct StateDigest {
 }
 
 impl StateDigest {
+    /// Returns the fields that are left out.
+    #[doc(hidden)]
+    pub fn into_skipped(self) -> Vec<String> {
+        self.skipped.into_iter().collect()
+    }
+
     /// Returns the digest of a whole state. `None` if it cannot be encoded.
     pub fn of(state: &impl Serialize) -> Option<Self> {
         Self::without(state, &[])

@@ -40,6 +40,12 @@ pub struct Report {
     pub digest: StateDigest,
 }
 
+impl Report {
+    fn is_comparable_with(&self, other: &Self) -> bool {
+        self.schema == other.schema && self.digest.skipped == other.digest.skipped
+    }
+}
+
 /// The result of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -73,15 +79,31 @@ impl Reports {
         self.by_node.get(&node)?.values().next_back()
     }
 
+    /// Returns whether two members have reported different states of one schema at `index`.
+    pub(crate) fn differ(&self, first: NodeId, second: NodeId, index: Index) -> bool {
+        self.at(first, index).zip(self.at(second, index)).is_some_and(|(first, second)| {
+            first.is_comparable_with(second) && first.digest != second.digest
+        })
+    }
+
+    /// Returns whether all voters that have a state have reported it at `index`.
+    pub(crate) fn are_complete(&self, index: Index, membership: &Membership) -> bool {
+        let has_reported = |voter| membership.is_witness(voter) || self.at(voter, index).is_some();
+        membership.voters().voters().all(has_reported)
+    }
+
+    fn at(&self, node: NodeId, index: Index) -> Option<&Report> {
+        self.by_node.get(&node)?.get(&index.0)
+    }
+
     /// Compares the state of `node` at `index` with the others. `None` if too few have reported.
     pub fn verdict(&self, node: NodeId, index: Index, membership: &Membership) -> Option<Verdict> {
-        let report = |node| self.by_node.get(&node)?.get(&index.0);
+        let report = |node| self.at(node, index);
         let own = report(node)?;
         let voters = || membership.voters().voters();
         let comparable = || {
             voters().filter_map(report).filter(|report| {
-                (report.schema, &report.digest.skipped) == (own.schema, &own.digest.skipped)
-                    || self.bugs.has(Mutant::OtherSchemaCompared)
+                report.is_comparable_with(own) || self.bugs.has(Mutant::OtherSchemaCompared)
             })
         };
         let needed = voters().count() / 2 + 1;

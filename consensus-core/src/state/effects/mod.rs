@@ -10,6 +10,7 @@
 //! that fire timers and deliver messages. Each of these may be late or repeated without harm.
 
 pub(crate) mod context;
+mod dead_letters;
 mod moves;
 mod requests;
 pub(crate) mod sinks;
@@ -20,6 +21,7 @@ mod timers;
 mod wrong;
 
 pub use context::{KeyTarget, Recipient, Sink, Target};
+pub(crate) use dead_letters::letter_of_timer;
 pub use moves::Spans;
 pub(crate) use moves::{Remainder, Staged};
 pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
@@ -39,5 +41,5 @@ pub const FORMER_BOUNDS_FROM: u32 = 6;
 /// How many timers one entry fires, and how many messages it delivers. Callers wait for so long.
 pub const ENTRY_LIMIT: Limit = Limit { items: 256, bytes: 1 << 20 };
 
-/// With so many dead letters, a group takes no further messages.
+/// With so many refused messages among its dead letters, a group takes no further messages.
 pub const DEAD_LETTERS_LIMIT: Limit = Limit { items: 10_000, bytes: 64 << 20 };

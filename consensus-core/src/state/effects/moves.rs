@@ -337,7 +337,7 @@ impl Tables {
     /// sends that span's messages from then on.
     pub(crate) fn keep_messages(&mut self, ownership: &Ownership) {
         self.outbox = owned(&self.outbox, ownership);
-        self.dead_letters = owned(&self.dead_letters, ownership);
+        self.dead_letters = owned(&self.dead_letters, ownership).into();
         for marks in self.numbers.spans.marks.values_mut() {
             marks.retain_mut(|(spans, _)| {
                 let Some(owned_span) = &ownership.span else { return false };

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
-    EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers, moves::SpanNumbers,
+    EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers, dead_letters::DeadLetters,
+    moves::SpanNumbers,
 };
 use crate::{
     base::{
@@ -37,7 +38,7 @@ pub struct Tables {
     pub(crate) timers: Timers,
     pub(super) events: ItemList,
     pub(crate) outbox: ItemList,
-    pub(crate) dead_letters: ItemList,
+    pub(crate) dead_letters: DeadLetters,
     /// Whether a simulation lets one message fill the outbox. That affects only what the leader
     /// proposes, so replicas may differ in it.
     pub(crate) is_outbox_shrunk: bool,
@@ -105,7 +106,7 @@ impl Tables {
         &self.outbox
     }
 
-    /// Returns the messages that the group has refused.
+    /// Returns the messages that the group has refused, and the timers that have failed.
     pub fn dead_letters(&self) -> &ItemList {
         &self.dead_letters
     }

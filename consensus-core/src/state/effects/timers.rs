@@ -91,7 +91,7 @@ impl Timers {
     }
 
     /// Stores a timer. It replaces the one with the same key and name.
-    pub(super) fn set(&mut self, timer: &Item) {
+    pub(crate) fn set(&mut self, timer: &Item) {
         self.cancel(timer.key(), timer.name());
         if let Some(rows) = &mut self.on_disk {
             return rows.insert(timer);

@@ -7,6 +7,7 @@
 //! digest, so replicas of different releases may have different indexes.
 //!
 //! * `values.rs` encodes values.
+//! * `key_order.rs` is the index of integer keys.
 //! * `tables.rs` keeps the entries up to date when states change.
 //! * `entries.rs` stores the entries, in memory or on disk.
 //! * `stored.rs` decides which indexes on disk must be built anew, and builds them.
@@ -14,6 +15,7 @@
 
 mod entries;
 mod invariants;
+mod key_order;
 mod lookup;
 mod stored;
 mod tables;
@@ -21,6 +23,7 @@ mod tables;
 mod tests;
 mod values;
 
+pub use key_order::{KEY_ORDER, exactly, place_of_key};
 pub(crate) use lookup::Reader;
 pub use lookup::{EntryPage, Interval, Lookup, LookupAnswer, Refusal, key_of_entry};
 pub(crate) use stored::{IndexHead, StoredIndexes};

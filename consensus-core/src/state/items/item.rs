@@ -35,7 +35,8 @@ pub enum Kind {
     Message,
     /// A value for the sink with this name.
     SinkMessage,
-    /// A message that this group has refused. The name is the encoded reply; empty after a panic.
+    /// A message or a timer whose command has failed. The name is the encoded reply; empty after a
+    /// panic.
     DeadLetter,
 }
 

@@ -179,6 +179,6 @@ impl Releases {
 }
 
 /// Returns the members that store commands.
-pub(super) fn members_with_commands(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
+pub(crate) fn members_with_commands(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
     membership.members().filter(|member| !membership.is_witness(*member))
 }

@@ -47,6 +47,7 @@ use std::{
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 
+pub(crate) use self::duties::members_with_commands;
 pub use self::duties::{Duty, NotAdmitted};
 use crate::{
     base::{
@@ -56,6 +57,7 @@ use crate::{
     },
     contract::membership::voters::NodeId,
     state::{
+        build::Build,
         replica::{GroupCommand, KEY_LIFETIME, Program, StateType, Versions},
         request::without_key,
         state_machine::{StateMachine, operation_name},
@@ -75,6 +77,10 @@ pub const EPOCHS_FROM: u32 = 6;
 /// its argument. Earlier releases ignore a command that they lack, but would refuse a new field.
 const KEY_LIFETIME_NAME: &str = "#key lifetime";
 
+/// The same for the node's build, and for the notice that it shuts down.
+const BUILD_NAME: &str = "#build";
+const LEAVING_NAME: &str = "#leaving";
+
 /// The versions, commands and fields that a node's program knows for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
@@ -87,6 +93,9 @@ pub struct Release {
     is_stopped: bool,
     /// The node's setting for the lifetime of idempotency keys.
     key_lifetime: Duration,
+    pub(crate) build: Option<Build>,
+    /// Whether the node shuts down. It may return with another build.
+    pub(crate) is_leaving: bool,
 }
 
 impl Release {
@@ -108,6 +117,8 @@ impl Release {
             fields: fields(state, program).into(),
             is_stopped: false,
             key_lifetime: KEY_LIFETIME,
+            build: None,
+            is_leaving: false,
         }
     }
 
@@ -158,6 +169,20 @@ impl Release {
         Self { key_lifetime, ..self }
     }
 
+    /// Sets the node's build.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_build(self, build: Option<Build>) -> Self {
+        Self { build, ..self }
+    }
+
+    /// Returns whether both come from one program with the same settings, whatever its nodes do.
+    #[doc(hidden)]
+    pub fn is_same_program(&self, other: &Self) -> bool {
+        *other
+            == Self { is_stopped: other.is_stopped, is_leaving: other.is_leaving, ..self.clone() }
+    }
+
     /// Returns the versions.
     pub fn versions(&self) -> Versions {
         self.versions
@@ -181,6 +206,8 @@ pub struct Releases {
     /// How many members may lie about their releases.
     faulty_max: usize,
     absence: Option<absent::Absence>,
+    /// Whether members that have reported nothing are taken to know this node's framework.
+    pub(crate) assumes_own_framework: bool,
 }
 
 /// A command is refused because a member does not know it.
@@ -207,6 +234,7 @@ impl Releases {
             disputed: BTreeSet::new(),
             faulty_max: 0,
             absence: None,
+            assumes_own_framework: false,
         }
     }
 
@@ -225,6 +253,10 @@ impl Releases {
     /// Sets whether this node's replica has stopped. Returns whether that has changed.
     pub fn set_stopped(&mut self, is_stopped: bool) -> bool {
         std::mem::replace(&mut self.own.is_stopped, is_stopped) != is_stopped
+    }
+
+    pub(crate) fn set_leaving(&mut self) {
+        self.own.is_leaving = true;
     }
 
     /// Returns the release of another node, if known.
@@ -334,7 +366,9 @@ impl Releases {
 
     /// Returns the versions that another member knows; `None` if they are unknown.
     fn versions_of(&self, member: NodeId) -> Option<Versions> {
+        let assumed = Versions { framework: self.own.versions.framework, ..Versions::FIRST };
         let reported = self.others.get(&member).map(Release::versions);
+        let reported = reported.or(self.assumes_own_framework.then_some(assumed));
         if self.faulty_max == 0 {
             return reported;
         }
@@ -437,13 +471,19 @@ fn take_name(input: &mut Bytes) -> Result<String, DecodeError> {
 
 impl Encode for Release {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self { versions, commands, fields, is_stopped, key_lifetime } = self;
+        let Self { versions, commands, fields, is_stopped, key_lifetime, build, is_leaving } = self;
         let mut commands = BTreeMap::clone(commands);
         if *key_lifetime != KEY_LIFETIME {
             commands.insert(
                 KEY_LIFETIME_NAME.to_owned(),
                 [key_lifetime.as_millis().to_string()].into(),
             );
+        }
+        if let Some(build) = build {
+            commands.insert(BUILD_NAME.to_owned(), [build.to_string()].into());
+        }
+        if *is_leaving {
+            commands.insert(LEAVING_NAME.to_owned(), BTreeSet::new());
         }
         put_u32(out, versions.framework);
         put_u32(out, versions.program);
@@ -473,6 +513,9 @@ impl Decode for Release {
             .remove(KEY_LIFETIME_NAME)
             .and_then(|texts: BTreeSet<String>| texts.first()?.parse().ok())
             .map_or(KEY_LIFETIME, Duration::from_millis);
-        Ok(Self { versions, commands: Arc::new(commands), fields, is_stopped, key_lifetime })
+        let build = commands.remove(BUILD_NAME).and_then(|texts| texts.first()?.parse().ok());
+        let is_leaving = commands.remove(LEAVING_NAME).is_some();
+        let commands = Arc::new(commands);
+        Ok(Self { versions, commands, fields, is_stopped, key_lifetime, build, is_leaving })
     }
 }

@@ -5,7 +5,7 @@
 //! entry, so only those that [never read it](crate::StateMachine::may_batch) are accepted.
 //!
 //! The replicas execute the commands in order. They end early at a command whose key is locked,
-//! frozen or moved, or when the replies are long. The batch's reply has the replies of the executed
+//! frozen or moved, after one that panics, or when the replies are long. The batch's reply has the replies of the executed
 //! commands. The client sends the others again, one by one.
 //!
 //! ```text
@@ -167,7 +167,7 @@ impl<'a> BatchReplies<'a> {
                 (Ok(reply), rest)
             }
             // No other rejection concerns a single command.
-            1 | 2 | 8 | 9 => (Err(Rejection::of_tag(*tag)?), rest),
+            1 | 2 | 8 | 9 | 13 | 14 => (Err(Rejection::of_tag(*tag)?), rest),
             _ => return None,
         };
         self.rest = rest;
@@ -233,24 +233,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
         count: usize,
         batch: &[u8],
     ) -> Reply {
-        let mut keyed = Batch::in_command(batch)
-            .filter(|batch| batch.has_keys && !self.bugs.has(Mutant::BatchIgnoresKeys));
+        let batch = Batch::in_command(batch).expect("the commands were read from a batch");
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * count);
         replies.push(0);
         let mut executed = 0;
-        let mut unchecked = if self.looks_at_keys() { Batch::in_command(batch) } else { None };
-        for _ in 0..count {
-            if let Some(command) = unchecked.as_mut().and_then(Batch::next)
-                && self.enter(command).is_err()
-            {
+        let looks_at_keys = self.looks_at_keys();
+        for (key, command) in batch.with_keys() {
+            if looks_at_keys && self.enter(command).is_err() {
                 break;
             }
-            let result = match keyed.as_mut().and_then(Batch::read) {
-                Some((Some(key), command)) => self
+            let result = match key.filter(|_| !self.bugs.has(Mutant::BatchIgnoresKeys)) {
+                Some(key) => self
                     .execute_with_key(commands, key, command)
                     .map(|reply| put_reply(&mut replies, &Ok(reply))),
-                Some((None, _)) | None => self.execute_in_batch(commands, &mut replies),
+                None => self.execute_in_batch(commands, command, &mut replies),
             };
             match result {
                 Ok(()) => {}
@@ -261,6 +258,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 Err(rejection) => replies.push(rejection.tag()),
             }
             executed += 1;
+            // A client of the previous release cannot read beyond these.
+            if matches!(result, Err(Rejection::Undone | Rejection::NotYet)) {
+                break;
+            }
             if replies.len() >= REPLIES_BYTES_MAX && !self.bugs.has(Mutant::BatchReplyUnbounded) {
                 break;
             }
@@ -283,7 +284,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut is_repeat = true;
         let reply = self.apply_keyed(key, digest, command, |replica| {
             is_repeat = false;
-            replica.execute_single(commands)
+            replica.execute_single(commands, command)
         });
         if is_repeat {
             commands.skip_first();
@@ -296,11 +297,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn execute_in_batch(
         &mut self,
         commands: &mut dyn Commands,
+        command: &[u8],
         replies: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
         let start = replies.len();
         replies.extend_from_slice(&[0; 5]);
-        self.execute_first(commands, replies).inspect_err(|_| replies.truncate(start))?;
+        self.execute_first(commands, command, replies).inspect_err(|_| replies.truncate(start))?;
         let length = (replies.len() - start - 5) as u32;
         let place = replies.get_mut(start + 1..start + 5).expect("the place was just added");
         place.copy_from_slice(&length.to_le_bytes());

@@ -195,8 +195,8 @@ fn once<K: Ord, D: PartialEq>(
         return (*known == digest).then(|| reply.clone());
     }
     let reply = execute();
-    // A locked command has changed nothing, and is sent again.
-    if reply != Err(Rejection::Locked) {
+    // Such a command has changed nothing, and may succeed later.
+    if !matches!(reply, Err(Rejection::Locked | Rejection::NotYet)) {
         replies.insert(identity, (digest, reply.clone()));
     }
     Some(reply)

@@ -1,7 +1,7 @@
 //! Checks and applies the entries that fire timers, deliver messages, fence commands and delete
 //! states.
 
-use std::{borrow::Cow, mem};
+use std::{borrow::Cow, mem, time::Duration};
 
 use bytes::Bytes;
 
@@ -17,11 +17,12 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::{
-            DEAD_LETTERS_LIMIT, EFFECTS_FROM, ENTRY_LIMIT, EffectCommand, Item, Kind,
-            NAME_BYTES_MAX, Spans, Tables, sinks::SINK_REPLIES_FROM,
+            EFFECTS_FROM, ENTRY_LIMIT, EffectCommand, Item, Kind, NAME_BYTES_MAX, Spans, Tables,
+            letter_of_timer, sinks::SINK_REPLIES_FROM,
         },
         items::{Arrival, Collected, EXAMINED_MAX},
         parts::Key,
+        reply::ERROR_PREFIX,
         request::{split_key, with_key},
         spans,
         state_machine::{Cx, operation_name},
@@ -29,11 +30,11 @@ use crate::{
     },
 };
 
-/// The beginning of an encoded `Err`.
-const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
-
 /// The maximum length of the reply that a dead letter keeps.
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
+
+/// The pause before a timer fires again whose command needs a later version of the group.
+const TIMER_RETRY: Duration = Duration::from_secs(1);
 
 /// Checks.
 impl<S: AnyState + ?Sized> Replica<S> {
@@ -231,15 +232,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
 /// Changes.
 impl<S: AnyState + ?Sized> Replica<S> {
-    #[inline(never)]
-    pub(super) fn end_command(&mut self, cx: &mut Cx) {
-        self.machine.end_command(cx);
-        self.effects.store(mem::take(&mut cx.collected), self.state_type.effects.events);
-    }
-
     /// Applies an entry about effects. Most kinds reply with a number: a count, a revision or a
     /// token.
     pub(super) fn execute_effect_command(&mut self, command: EffectCommand) -> Reply {
+        self.last_command = self.applied;
         if self.region.is_some() {
             // A hand-over may have frozen or moved the keys since the entry was proposed.
             self.check_effect_keys(&command)?;
@@ -316,12 +312,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         // A run refuses no report, and the refused signals of one run must not stop the others.
         let may_be_refused = !self.state_type.effects.is_workflow();
-        if may_be_refused && DEAD_LETTERS_LIMIT.is_reached_by(&self.effects.dead_letters) {
+        if may_be_refused && self.effects.dead_letters.refuses_messages() {
             return Ok(false);
         }
         let reply = Item::new(Kind::Message, self.now, key, &[], command);
         let outcome = self.execute_message(&reply);
         mutant! { let outcome = wrong::reply_lost(self.node_bugs, outcome) }
+        if outcome == Err(Rejection::NotYet) {
+            return Ok(false);
+        }
         if let Some(refusal) = outcome? {
             self.store_dead_letter(&reply, &refusal);
         }
@@ -358,20 +357,33 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let Ok(Read::User(mut commands)) = self.read_users_command(command) else {
             return Err(Rejection::Malformed);
         };
-        self.execute_single(&mut *commands)
+        self.execute_single(&mut *commands, command)
     }
 
     /// Runs the commands of the due timers whose states are not locked, as many as one entry may.
-    /// Returns how many have fired. No caller waits for their replies, so a panic is only logged.
+    /// Returns how many have fired. No caller waits for their replies, so a failure is stored.
     fn fire(&mut self) -> u64 {
         let mut fired = 0;
         for timer in self.timers_to_fire(self.now) {
             // The command of an earlier timer may have cancelled this one.
             if self.effects.begin_firing(&timer, self.now) {
                 fired += 1;
-                let reply = self.execute_encoded(&self.command_of(&timer), Cause::Timer);
-                if reply == Err(Rejection::Panicked) {
-                    tracing::error!(?timer, "the command of a timer panicked; it is not repeated");
+                let command = self.command_of(&timer);
+                match self.execute_encoded(&command, Cause::Timer) {
+                    Err(Rejection::NotYet) => {
+                        self.effects.timers.set(&timer.with_time(self.now + TIMER_RETRY));
+                    }
+                    reply if self.undoes_failures() => {
+                        if let Some(refusal) = refusal_in(reply) {
+                            self.store_letter(letter_of_timer(
+                                &timer, self.now, &refusal, &command,
+                            ));
+                        }
+                    }
+                    Err(Rejection::Panicked) => {
+                        tracing::error!(?timer, "the command of a timer panicked");
+                    }
+                    Ok(_) | Err(_) => {}
                 }
             }
         }
@@ -404,7 +416,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 last = message.revision();
                 continue;
             }
-            if DEAD_LETTERS_LIMIT.is_reached_by(&self.effects.dead_letters) {
+            if self.effects.dead_letters.refuses_messages() {
                 break;
             }
             let outcome = self.execute_message(message);
@@ -428,16 +440,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     fn store_dead_letter(&mut self, message: &Item, refusal: &[u8]) {
         let letter = Item::new(Kind::DeadLetter, self.now, message.key(), refusal, message.value());
-        let collected =
-            Collected { counter: self.counter(), items: vec![letter], ..Collected::default() };
-        self.effects.store(collected, None);
+        self.store_letter(letter);
     }
 
-    /// Runs the command in a message. Returns `None` if it succeeds. Otherwise it returns the
-    /// reason that a dead letter keeps: the command's encoded `Err`, a note if the reply is too
-    /// long, or no bytes if there is no reply, as after a panic.
-    ///
-    /// The only error is `Locked`: the command has not run, and must be tried again later.
+    fn store_letter(&mut self, letter: Item) {
+        let items = vec![letter];
+        self.store_effects(Collected { counter: self.counter(), items, ..Collected::default() });
+    }
+
+    /// Runs the command in a message. Returns `None` if it succeeds, and otherwise the reason that a
+    /// dead letter keeps. After an error, nothing has changed, and it must be tried again later.
     fn execute_message(&mut self, message: &Item) -> Result<Option<Bytes>, Rejection> {
         self.effects.arrival = Some(Arrival {
             revision: message.revision(),
@@ -446,15 +458,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         });
         let reply = self.execute_encoded(message.value(), Cause::Message);
         self.effects.arrival = None;
-        Ok(match reply {
-            Err(Rejection::Locked) => return Err(Rejection::Locked),
-            Ok(reply) if !reply.starts_with(ERROR_PREFIX) => None,
-            Ok(reply) if reply.len() <= REFUSAL_BYTES_MAX => Some(reply),
-            Ok(_) | Err(Rejection::ReplyTooLarge) => {
-                Some(to_compact("a reply that is too long to be kept"))
-            }
-            Err(_) => Some(Bytes::new()),
-        })
+        match reply {
+            Err(rejection @ (Rejection::Locked | Rejection::NotYet)) => Err(rejection),
+            reply => Ok(refusal_in(reply)),
+        }
     }
 
     /// Deletes the state of a key, in the same way as a command that deletes its own state. So its
@@ -473,5 +480,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         cx.collected.deletes = true;
         self.end_command(&mut cx);
         Ok(to_compact(&()))
+    }
+}
+
+/// Returns what a dead letter keeps of a failure: the command's encoded `Err`, a note if that is too
+/// long, or no bytes if there is no reply, as after a panic. `None` if the command has succeeded.
+fn refusal_in(reply: Reply) -> Option<Bytes> {
+    match reply {
+        Ok(reply) if !reply.starts_with(ERROR_PREFIX) => None,
+        Ok(reply) if reply.len() <= REFUSAL_BYTES_MAX => Some(reply),
+        Ok(_) | Err(Rejection::ReplyTooLarge) => {
+            Some(to_compact("a reply that is too long to be kept"))
+        }
+        Err(_) => Some(Bytes::new()),
     }
 }

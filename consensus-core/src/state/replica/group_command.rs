@@ -19,6 +19,7 @@ use crate::{
     contract::log::Index,
     state::{
         effects::EffectCommand,
+        history::Claim,
         replica::{Batch, EnvelopeRef, Versions, repair::RepairStep},
         request::MARK,
         spans::{Ownership, Step},
@@ -91,6 +92,9 @@ pub enum GroupCommand {
         /// If set, also removes the events and the ended sagas that are older than this.
         history_age: Option<Duration>,
     },
+    /// The leader confirms results, and says whose results count from now on.
+    #[doc(hidden)]
+    Claim(Box<Claim>),
 }
 
 impl GroupCommand {
@@ -139,6 +143,13 @@ impl GroupCommand {
     pub(crate) fn is_repair(entry: &[u8]) -> bool {
         let command = Self::encoded_in_entry(entry);
         command.is_some_and(|command| command.starts_with(&[MARK, RepairStep::TAG]))
+    }
+
+    /// Returns whether an entry has a [`Self::Claim`].
+    #[inline]
+    pub(crate) fn is_claim(entry: &[u8]) -> bool {
+        let command = Self::encoded_in_entry(entry);
+        command.is_some_and(|command| command.starts_with(&[MARK, Claim::TAG]))
     }
 
     /// Returns whether an entry frees locks, or room in a table. A busy leader takes it beyond its
@@ -257,6 +268,10 @@ impl Encode for GroupCommand {
                 out.push(RepairStep::TAG);
                 out.extend_from_slice(&to_compact(step));
             }
+            Self::Claim(claim) => {
+                out.push(Claim::TAG);
+                out.extend_from_slice(&to_compact(claim));
+            }
             Self::JumpNumbers => out.push(17),
             Self::DropExpired { history_age } => {
                 out.push(18);
@@ -310,6 +325,7 @@ impl Decode for GroupCommand {
                 Ok(Self::DemandDecision { id, expires: WallTime(take_u64(input)?) })
             }
             RepairStep::TAG => from_compact(&std::mem::take(input), "repair").map(Self::Repair),
+            Claim::TAG => from_compact(&std::mem::take(input), "claim").map(Self::Claim),
             17 => Ok(Self::JumpNumbers),
             18 if input.is_empty() => Ok(Self::DropExpired { history_age: None }),
             18 => {

@@ -70,7 +70,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return reply;
         }
         let reply = execute(self);
-        if matches!(reply, Err(Rejection::Locked | Rejection::Fenced)) {
+        if matches!(reply, Err(Rejection::Locked | Rejection::Fenced | Rejection::NotYet)) {
             return reply;
         }
         if self.versions.framework < KEYS_STAY_FROM {

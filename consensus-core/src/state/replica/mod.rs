@@ -16,6 +16,8 @@
 //! fast clock does not make the sessions of other clients expire.
 
 mod batch;
+mod claims;
+mod commands;
 mod commuting;
 mod effect_commands;
 mod effect_queries;
@@ -34,6 +36,7 @@ mod number_jump;
 mod observer;
 mod pages;
 mod reading;
+mod receipts;
 pub(crate) mod repair;
 mod saved;
 mod sessions;
@@ -44,6 +47,7 @@ pub(crate) mod stored;
 mod transaction_keys;
 mod transactions;
 mod typed;
+mod undo;
 mod voter_clocks;
 #[cfg(feature = "mutants")]
 mod wrong;
@@ -79,6 +83,8 @@ pub use spans::with_key_of;
 #[doc(hidden)]
 pub use stored::StoredStates;
 pub use transactions::TRANSACTIONS_FROM;
+#[doc(hidden)]
+pub use undo::{Spare, Step as CommandStep, Steps};
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
@@ -110,7 +116,8 @@ use crate::{
     },
     state::{
         effects::{EFFECTS_FROM, Tables},
-        reply::{collect_reply, encode_reply},
+        history::{Additions, Builds, Claim, History},
+        reply::encode_reply,
         spans::{Mutant as HandOverMutant, Step},
         state_machine::Cx,
         transaction::{Parts, TransactionTable},
@@ -143,6 +150,14 @@ pub struct Replica<S: ?Sized> {
     kept_fields: Option<Vec<String>>,
     /// One of the other fields, if a command has written to it since the server last looked.
     pub(crate) discarded_field: Option<&'static str>,
+    /// The same, if the command was refused for it.
+    pub(crate) refused_field: Option<&'static str>,
+    history: History,
+    /// What this program has added to the schema in `history`.
+    additions: Additions,
+    builds: Option<Builds>,
+    last_command: Index,
+    spares: undo::Spares,
     /// The entries that all replicas of the group skip.
     passed_over: BTreeSet<Index>,
     stopped: Option<Box<Stopped>>,
@@ -179,6 +194,8 @@ enum Read {
     Page(Box<(Step, pages::ReadPage)>),
     /// The states that the last piece of a repair completes.
     NewStates(Box<repair::NewStates>),
+    /// The claim of a leader.
+    Claim(Box<Claim>),
 }
 
 impl Replica<()> {
@@ -198,6 +215,12 @@ impl Replica<()> {
             fields: Vec::new(),
             kept_fields: None,
             discarded_field: None,
+            refused_field: None,
+            history: History::default(),
+            additions: Additions::default(),
+            builds: None,
+            last_command: Index::ZERO,
+            spares: undo::Spares::default(),
             passed_over: BTreeSet::new(),
             stopped: None,
             transactions: TransactionTable::default(),
@@ -232,6 +255,12 @@ impl Replica<()> {
             fields: self.fields,
             kept_fields: self.kept_fields,
             discarded_field: self.discarded_field,
+            refused_field: self.refused_field,
+            history: self.history,
+            additions: self.additions,
+            builds: self.builds,
+            last_command: self.last_command,
+            spares: self.spares,
             passed_over: self.passed_over,
             stopped: self.stopped,
             transactions: self.transactions,
@@ -283,6 +312,12 @@ impl AnyReplica {
             fields: self.fields.clone(),
             kept_fields: self.kept_fields.clone(),
             discarded_field: None,
+            refused_field: None,
+            history: self.history.clone(),
+            additions: self.additions.clone(),
+            builds: self.builds,
+            last_command: self.last_command,
+            spares: undo::Spares::default(),
             passed_over: self.passed_over.clone(),
             stopped: self.stopped.clone(),
             transactions: self.transactions.clone(),
@@ -396,13 +431,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.program.form() <= self.versions.program || self.bugs.has(Mutant::SnapshotUnreadable)
     }
 
+    /// Returns whether a command of the last entry has failed, outside of a transaction.
+    pub(crate) fn has_failure(&self) -> bool {
+        self.spares.has_failure
+    }
+
     /// Returns why the replica has stopped applying entries, if it has.
     pub fn stopped(&self) -> Option<&Stopped> {
         self.stopped.as_deref()
     }
 
     /// Applies the next committed entry. Returns `None` for an entry of the consensus protocol
-    /// itself, and when the replica has [stopped](Self::stopped).
+    /// itself, for a claim, and when the replica has [stopped](Self::stopped).
     ///
     /// The replica stops at an entry that it cannot read. Its state does not change, and neither
     /// that entry nor a later one counts as applied. The host keeps these entries, and passes them
@@ -424,6 +464,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return None;
         }
         assert!(decided.index == self.applied.next(), "decided entries are applied in order");
+        self.spares.has_failure = false;
         let key = decided.command.as_deref().and_then(commuting_key);
         if key.is_none() {
             self.on_barrier();
@@ -436,7 +477,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.applied = decided.index;
             return Some(Err(Rejection::Malformed));
         }
-        let (envelope, read) = match self.read(command, decoded) {
+        let read = self.check_authority(command).and_then(|()| self.read(command, decoded));
+        let (envelope, read) = match read {
             Ok(read) => read,
             Err(reason) => {
                 mutant! { if let Some(reply) = wrong::skip_entry(self) { return Some(reply) } }
@@ -445,6 +487,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
         };
         self.applied = decided.index;
+        // A claim belongs to no session. A repeat does no harm.
+        if let Read::Claim(claim) = read {
+            self.apply_claim(*claim);
+            return None;
+        }
+        self.count_for_receipt(command);
         if let Some(key) = key {
             return Some(self.apply_commuting(key, envelope, read));
         }
@@ -523,66 +571,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match read {
             Read::User(mut commands) => match commands.batched() {
                 Some(count) => self.execute_batch(&mut *commands, count, command),
-                None => self.enter(command).and_then(|()| self.execute_single(&mut *commands)),
+                None => {
+                    self.enter(command)?;
+                    self.execute_single(&mut *commands, command)
+                }
             },
             Read::Page(page) => self.execute_step(page.0, Some(page.1)),
             Read::NewStates(states) => self.replace_states(*states),
             Read::Group(command) => self.execute_group_command(*command),
-            Read::Session => Err(Rejection::Malformed),
+            Read::Session | Read::Claim(_) => Err(Rejection::Malformed),
         }
-    }
-
-    #[inline]
-    fn execute_single(&mut self, commands: &mut dyn Commands) -> Reply {
-        let mut scratch = mem::take(&mut self.scratch);
-        let reply = collect_reply(&mut scratch, |out| self.execute_first(commands, out));
-        self.scratch = scratch;
-        reply
-    }
-
-    /// Removes and executes the first command, and appends its reply to `out`. After an error,
-    /// `out` may have a part of the reply.
-    #[inline(always)]
-    fn execute_first(
-        &mut self,
-        commands: &mut dyn Commands,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Rejection> {
-        let Some(parts) = commands.first_parts(self.notes_parts || self.has_locks()) else {
-            commands.skip_first();
-            return Err(Rejection::Panicked);
-        };
-        if self.is_locked(&parts) {
-            commands.skip_first();
-            return Err(Rejection::Locked);
-        }
-        self.transactions
-            .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
-        let version = self.versions.program;
-        mutant! { let version = wrong::own_version_used(self, version) }
-        let mut cx = Cx::new(self.group, self.seen_index(), self.now).with_version(version);
-        cx.collected.counter = self.counter();
-        cx.collected.arrival = self.effects.arrival;
-        cx.bugs = self.node_bugs;
-        // The first framework version accepts replies that decode to another value.
-        let is_checked = self.versions.framework >= 1;
-        let reply_start = out.len();
-        let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);
-        if let Some(kept) = &self.kept_fields {
-            self.discarded_field = self.machine.discard_writes(kept).or(self.discarded_field);
-        }
-        if cx.collected.is_used || cx.collected.is_new_key {
-            self.end_command(&mut cx);
-        }
-        if self.is_on_disk
-            && let Some(states) = self.machine.as_stored_mut()
-        {
-            states.end_change();
-        }
-        if self.observation.is_some() {
-            self.tell_observer(reply.map(|()| out.get(reply_start..).unwrap_or_default()));
-        }
-        reply
     }
 
     /// Determines which fields of the state keep their values, and resets the others to their
@@ -590,6 +588,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn update_kept_fields(&mut self) {
         self.kept_fields =
             self.program.kept_fields(self.state_type, self.versions.program, &self.fields);
+        self.forget_spares();
         self.withhold_fields();
     }
 
@@ -597,6 +596,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(kept) = &self.kept_fields {
             self.machine.keep_fields(kept);
         }
+    }
+
+    /// Moves the time forward without making keys and sessions older.
+    fn advance_time(&mut self, to: WallTime) {
+        let by = to.0.saturating_sub(self.now.0);
+        if by > 0 && !self.bugs.has(Mutant::AdvanceAgesKeys) {
+            self.keys.extend_lifetime(by);
+            self.sessions.extend_lifetime(by);
+        }
+        self.now = WallTime(self.now.0 + by);
     }
 
     /// Replies with the index of the entry, or with `None` if some old events had to stay.
@@ -643,12 +652,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // Nothing is left to do: the replica has skipped that entry already.
             GroupCommand::PassOver { index } => encode_reply(&mut self.scratch, &index.0, true),
             GroupCommand::Advance { to } => {
-                let by = to.0.saturating_sub(self.now.0);
-                if !self.bugs.has(Mutant::AdvanceAgesKeys) {
-                    self.keys.extend_lifetime(by);
-                    self.sessions.extend_lifetime(by);
-                }
-                self.now = WallTime(self.now.0 + by);
+                self.advance_time(to);
                 encode_reply(&mut self.scratch, &self.now.0, true)
             }
             // Only a faulty replica sends it so early. A snapshot could not keep it.
@@ -661,6 +665,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.expire_keys();
                 encode_reply(&mut self.scratch, &(), true)
             }
+            GroupCommand::Claim(_) => Err(Rejection::Malformed),
             GroupCommand::JumpNumbers => self.jump_numbers(),
             GroupCommand::DropExpired { history_age } => self.drop_expired(history_age),
             GroupCommand::DemandDecision { id, expires } => self.answer_demand(id, expires),

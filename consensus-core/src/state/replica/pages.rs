@@ -86,6 +86,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn remove_key(&mut self, key: &str) {
+        self.spares.forget(key);
         self.machine.remove_state(key);
         self.effects.timers.cancel_all_of(key.as_bytes());
     }

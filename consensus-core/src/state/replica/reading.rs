@@ -54,6 +54,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     "entry {index} cannot be skipped: the leader's replica has not stopped at it"
                 ));
             }
+            Some(Ok(GroupCommand::PassOver { index }))
+                if self.stopped.as_ref().is_some_and(|stopped| stopped.reason.blames_release()) =>
+            {
+                return Err(format!(
+                    "entry {index} must not be skipped: the previous release can apply it"
+                ));
+            }
+            Some(Ok(GroupCommand::Claim(claim))) => {
+                return self.check_untrusted_claim(&claim).map(|()| None);
+            }
             Some(Ok(GroupCommand::KeyLifetime(_)))
                 if self.versions.framework < KEY_SETTINGS_FROM =>
             {
@@ -87,7 +97,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         match self.read_command(command).map_err(|reason| reason.to_string())? {
             Read::User(command) => Ok(Some(command)),
-            Read::Session | Read::Group(_) | Read::Page(_) | Read::NewStates(_) => Ok(None),
+            Read::Session
+            | Read::Group(_)
+            | Read::Page(_)
+            | Read::NewStates(_)
+            | Read::Claim(_) => Ok(None),
         }
     }
 
@@ -148,6 +162,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(query) => query.queries().iter().try_for_each(|query| check(query)),
             None => check(request),
         }
+    }
+
+    /// Returns whether a query names a text that is no key of the family. An earlier release may have
+    /// stored a state under it, which stays readable.
+    pub(super) fn asks_for_impossible_key(&self, query: &[u8]) -> bool {
+        let Some((is_key, key)) = self.state_type.is_key.zip(self.key_of_command(query)) else {
+            return false;
+        };
+        !is_key(key) && !self.machine.contains(key)
     }
 
     /// Checks whether the group's version of the program accepts a command.
@@ -212,7 +235,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     return Err(StopReason::PassedOver { passed: *passed });
                 }
             }
-
+            GroupCommand::Claim(claim) => {
+                self.read_claim(claim)?;
+                return Ok(Read::Claim(claim.clone()));
+            }
             GroupCommand::Repair(step) => {
                 if let Some(states) = self.read_new_states(step)? {
                     return Ok(states);

@@ -119,17 +119,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[cold]
     pub(super) fn replace_states(&mut self, NewStates(states): NewStates) -> Reply {
         self.repair = None;
+        self.forget_spares();
         for (key, mut state) in states {
             // A later release, with further fields, may be replaying this entry.
             if let Some(kept) = &self.kept_fields {
                 state.keep_fields(kept);
             }
-            if self.state_type.is_family {
-                self.machine.remove_state(&key);
-                self.machine.take_states(&mut *state);
-            } else {
-                self.machine.exchange(&mut *state);
-            }
+            self.machine.erased().replace_state(&key, &mut *state);
             if let Some(sample) = &mut self.size_sample {
                 sample.note_change(key.as_bytes());
             }

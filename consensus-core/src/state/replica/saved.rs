@@ -9,7 +9,8 @@
 //!
 //! The versions are omitted while the group uses the first ones. Builds that support only the first
 //! versions ignore the bytes after the keys. The transactions are there from version 2 of the
-//! framework on, and the lifetime of keys follows them from version 5 on. The pieces of an
+//! framework on. What claims have left follows them from version 9 on, and the lifetime of keys
+//! from version 5 on. The pieces of an
 //! unfinished repair come next, and then the offset of the index, if there is one. A region that
 //! has had a hand-over adds its span.
 //!
@@ -35,8 +36,8 @@ use crate::{
     base::{
         bug_switch::mutant,
         codec::{
-            DecodeError, from_compact, put_all, put_u32, put_u64, take_all, take_u32, take_u64,
-            to_compact,
+            DecodeError, from_compact, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes,
+            take_u32, take_u64, to_compact,
         },
         msgpack::{EncodeError, Nils},
         time::WallTime,
@@ -176,6 +177,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.index_offset = 0;
         self.sessions = Sessions::default();
         self.passed_over.clear();
+        self.history.authority = Default::default();
+        self.history.unconfirmed = Default::default();
+        // A copy of a cluster must not draw the numbers of the original. But a prepared branch
+        // must get those of its trial.
+        if self.transactions.prepared_at().next().is_none() {
+            self.history.secret = None;
+        }
+        self.forget_spares();
         self.machine.enter_cluster(index.0);
         if self.knows_effects() {
             self.effects.begin_new_cluster(index.0);
@@ -220,6 +229,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             let known = self.program.version();
             return Err(RestoreError::OtherVersion(StopReason::OlderProgram { needed, known }));
         }
+        self.check_schema().map_err(RestoreError::OtherVersion)?;
         Ok(form)
     }
 
@@ -279,6 +289,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if versions.framework >= TRANSACTIONS_FROM {
             self.transactions.put(versions.framework, self.node_bugs, out);
         }
+        if versions.has_claims() {
+            put_bytes(out, &to_compact(&self.history));
+        }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
             self.put_repair(out);
@@ -305,6 +318,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.versions.framework >= TRANSACTIONS_FROM && !input.is_empty() {
             let framework = self.versions.framework;
             self.transactions.take(input, self.state_type, self.group, self.applied, framework)?;
+        }
+        if self.versions.has_claims() {
+            self.history = from_compact(&take_bytes(input)?, "history")?;
         }
         if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);

@@ -13,11 +13,12 @@ use crate::{
     },
     state::{
         effects::EffectQuery,
+        history::{Replayed, ValueHasher},
         reply::collect_reply,
         request::{MARK, split_key},
         state_machine::operation_name,
         transaction::{
-            Answer, Blocked, Call, DEMANDS_FROM, LockTable, Mutant, Parts, Position, Site,
+            Answer, Blocked, Call, DEMANDS_FROM, LockTable, Mutant, Parts, Site,
             TransactionCommand, TransactionId, TransactionQuery, Unfinished, scope::KeyTask,
         },
     },
@@ -25,6 +26,10 @@ use crate::{
 
 /// The first version of the framework in which groups take part in transactions.
 pub const TRANSACTIONS_FROM: u32 = 2;
+
+/// If another group's time is further ahead, its clocks were wrong. Following it must then expire
+/// no idempotency key, which takes a pass over all of them.
+const CLOCK_SKEW_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Enables known bugs of transactions, for tests that must detect them.
@@ -136,12 +141,32 @@ impl<S: AnyState + ?Sized> Replica<S> {
         command: TransactionCommand,
         task: Option<KeyTask>,
     ) -> Reply {
+        self.last_command = self.applied;
+        if !self.spares.is_empty() || self.awaits_receipts() {
+            self.note_changes_by(&command);
+        }
         let reply = self.answer_entry(command, task);
         let collected = self.transactions.take_effects();
-        self.discarded_field = collected.discarded_field.or(self.discarded_field);
-        self.effects.store(collected, self.state_type.effects.events);
+        if let Some(field) = collected.discarded_field {
+            self.note_lost_write(field);
+        }
+        self.store_effects(collected);
         self.withhold_fields();
         reply
+    }
+
+    /// Notes the states that an entry may change.
+    fn note_changes_by(&mut self, command: &TransactionCommand) {
+        let is_commit = matches!(command, TransactionCommand::Commit { .. });
+        let own_calls = if is_commit { command.calls() } else { &[] };
+        let prepared_calls = self.transactions.calls_committed_by(command);
+        let keys = self.keys_changed_by(own_calls.iter().chain(prepared_calls));
+        for key in &keys {
+            self.spares.forget(key);
+        }
+        if self.awaits_receipts() {
+            self.history.unconfirmed.keys.extend(keys);
+        }
     }
 
     fn answer_entry(&mut self, command: TransactionCommand, task: Option<KeyTask>) -> Reply {
@@ -161,22 +186,45 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Ok(refusal.encoded().into());
         }
         let held_key = self.transactions.key_released_by(&command).cloned();
-        let position = Position {
-            group: self.group,
-            index: self.seen_index(),
-            now: self.now,
-            version: self.versions.program,
-            counter: self.counter(),
+        let timed = match command {
+            // Only a faulty replica sends it so early.
+            _ if command.concerns_time() && !self.versions.retimes_branches() => {
+                return Err(Rejection::Malformed);
+            }
+            TransactionCommand::Prepare { id, reports_time: true, .. } => Some(id),
+            TransactionCommand::Retime { id, to } => {
+                // The next command on these states must not see an earlier time.
+                if to.since(self.now) > CLOCK_SKEW_MAX {
+                    self.advance_time(to);
+                }
+                self.now = self.now.max(to);
+                Some(id)
+            }
+            _ => None,
         };
         self.transactions.applied = self.applied;
-        let observer = self.observation.as_ref().map(|observation| observation.observer);
-        let site = Site { position, observer, kept_fields: self.kept_fields.as_deref() };
+        let site = Site {
+            position: self.position(),
+            observer: self.observation.as_ref().map(|observation| observation.observer),
+            kept_fields: self.kept_fields.as_deref(),
+            refuses_new_fields: self.refuses_new_fields(),
+            secret: self.history.secret.as_ref(),
+        };
         let answer = match self.transactions.apply(&mut self.machine, site, &command) {
             Ok(answer) => answer,
             Err(Blocked) => return Err(Rejection::Locked),
         };
         if let Answer::Accepted { replies } = &answer {
+            if self.awaits_receipts() {
+                for (call, reply) in replies.iter().enumerate() {
+                    let call = (call as u64).to_le_bytes();
+                    self.history.unconfirmed.add_reply(&call, Some(reply), &self.additions.fields);
+                }
+            }
             self.record_keys(command, task, held_key, replies);
+            if let Some(at) = timed.and_then(|id| self.transactions.time_of(id)) {
+                return Ok(Answer::Tried { replies: replies.clone(), at }.encoded().into());
+            }
         } else if matches!(answer, Answer::Finished { .. } | Answer::Done) {
             self.record_keys(command, task, held_key, &[]);
         }
@@ -252,7 +300,36 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.read_users_command(command)?;
             }
         }
-        Ok(())
+        self.check_promised_replies(command)
+    }
+
+    /// Checks that this build commits a branch with the replies that its caller was given.
+    fn check_promised_replies(
+        &self,
+        command: &TransactionCommand,
+    ) -> Result<(), super::StopReason> {
+        let is_checked = self.builds.is_some_and(|builds| builds.replayed == Replayed::None);
+        if !is_checked || !self.versions.has_claims() {
+            return Ok(());
+        }
+        let site = Site {
+            position: self.position(),
+            observer: None,
+            kept_fields: self.kept_fields.as_deref(),
+            refuses_new_fields: false,
+            secret: self.history.secret.as_ref(),
+        };
+        let hash = |reply: &[u8]| ValueHasher::new(&self.additions.fields).hash(reply);
+        let is_same = |now: &[u8], promised: &[u8]| hash(now) == hash(promised);
+        if self.transactions.keeps_promise(&self.machine, site, command, &is_same) {
+            return Ok(());
+        }
+        Err(super::StopReason::OtherResults("a reply in a prepared transaction differs".to_owned()))
+    }
+
+    /// Returns whether a prepared branch may have been tried by another build.
+    pub(crate) fn has_restored_branch(&self) -> bool {
+        self.transactions.has_restored_branch()
     }
 }
 
@@ -289,7 +366,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 None => self.answer_transaction(rest),
             };
         }
-        if is_deeper(query, COMMAND_DEPTH_MAX) || self.check_state_keys(query).is_err() {
+        if is_deeper(query, COMMAND_DEPTH_MAX)
+            || self.check_state_keys(query).is_err()
+            || self.asks_for_impossible_key(query)
+        {
             return Err(Rejection::Malformed);
         }
         self.check_operation(query, false)?;

@@ -7,8 +7,12 @@ use super::{
     scope::{KeptReplies, KeyTask},
 };
 use crate::{
-    base::codec::{
-        Decode, DecodeError, Encode, put_bytes, put_u32, take_bool, take_bytes, take_u8, take_u32,
+    base::{
+        codec::{
+            Decode, DecodeError, Encode, put_bytes, put_u32, put_u64, take_bool, take_bytes,
+            take_u8, take_u32, take_u64,
+        },
+        time::WallTime,
     },
     state::{
         reply::{Rejection, put_reply, take_reply},
@@ -24,6 +28,13 @@ pub enum Answer {
     Accepted {
         /// The replies, in the order of the calls.
         replies: Vec<Bytes>,
+    },
+    /// The vote is yes, for a branch whose calls may read the time.
+    Tried {
+        /// The replies, in the order of the calls.
+        replies: Vec<Bytes>,
+        /// The time that the calls have seen.
+        at: WallTime,
     },
     /// The vote is no, because a command has refused.
     Refused {
@@ -128,6 +139,11 @@ impl Encode for Answer {
                 out.push(11);
                 put_decision(out, *overridden);
             }
+            Self::Tried { replies, at } => {
+                out.push(14);
+                put_blobs(out, replies);
+                put_u64(out, at.0);
+            }
             Self::Done => out.push(12),
             Self::IsUnchanged(unchanged) => out.extend([13, u8::from(*unchanged)]),
         }
@@ -154,6 +170,7 @@ impl Decode for Answer {
             10 => Self::Decided(take_decision(input)?),
             11 => Self::Finished { overridden: take_decision(input)? },
             12 => Self::Done,
+            14 => Self::Tried { replies: take_blobs(input)?, at: WallTime(take_u64(input)?) },
             13 => Self::IsUnchanged(take_bool(input)?),
             tag => return Err(DecodeError::UnknownTag { what: "answer to a transaction", tag }),
         })

@@ -12,7 +12,7 @@ use crate::{
         time::WallTime,
     },
     contract::{log::Index, process::GroupId},
-    state::{parts::Parts, request::Call},
+    state::{parts::Parts, request::Call, secret::Secret, state_machine::Cx},
 };
 
 /// The position in the log at which calls are carried out. They get the same context when they are
@@ -28,12 +28,26 @@ pub(crate) struct Position {
     pub(crate) counter: Option<u64>,
 }
 
+impl Position {
+    /// Returns the context of the commands at this position.
+    #[inline]
+    pub(crate) fn context(self, secret: Option<&Secret>) -> Cx {
+        let Self { group, index, now, version, counter } = self;
+        let mut cx = Cx::new(group, index, now).with_version(version).with_counter(counter);
+        cx.secret = secret.copied();
+        cx
+    }
+}
+
 /// Where an entry is carried out, and what the group's version of the program knows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Site<'a> {
     pub(crate) position: Position,
     /// The fields of the state that keep their values; `None` if all do.
     pub(crate) kept_fields: Option<&'a [String]>,
+    /// Whether a trial fails if it writes to one of the other fields.
+    pub(crate) refuses_new_fields: bool,
+    pub(crate) secret: Option<&'a Secret>,
     pub(crate) observer: Option<crate::state::any_state::Observer>,
 }
 

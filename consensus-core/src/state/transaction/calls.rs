@@ -12,7 +12,6 @@ use crate::state::{
     items::Collected,
     reply::{REPLY_BYTES_MAX, Rejection},
     request::Call,
-    state_machine::Cx,
 };
 
 /// The replies to the calls of a branch, whose total length is limited.
@@ -55,11 +54,11 @@ pub(super) fn copy_for_trial<S: AnyState + ?Sized>(
 /// fails; then `state` must be dropped.
 pub(crate) fn carry_out<S: AnyState + ?Sized>(
     state: &mut S,
-    Site { position, kept_fields, observer }: Site<'_>,
+    Site { position, kept_fields, refuses_new_fields, secret, observer }: Site<'_>,
     calls: &[Call],
 ) -> Result<(Vec<Bytes>, Collected), Answer> {
-    let Position { group, index, now, version, counter } = position;
-    let mut cx = Cx::new(group, index, now).with_version(version).with_counter(counter);
+    let Position { group, index, now, .. } = position;
+    let mut cx = position.context(secret);
     let mut replies = Replies::default();
     for call in calls {
         let command = match call {
@@ -69,10 +68,15 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
                 continue;
             }
         };
-        cx.is_undone_by_transaction = state.state_type().is_atomic(command);
-        let applied = state.apply_encoded(command, &mut cx, true);
+        // A trial drops its copy if a call fails. After a trial, the same calls succeed again,
+        // because they are deterministic and the state was locked.
+        cx.is_undone_by_caller = state.state_type().is_atomic(command);
+        let mut applied = state.apply_encoded(command, &mut cx, true);
         if let Some(field) = kept_fields.and_then(|kept| state.discard_writes(kept)) {
             cx.collected.discarded_field = Some(field);
+            if refuses_new_fields && matches!(applied, Ok((_, false))) {
+                applied = Err(Rejection::NotYet);
+            }
         }
         state.end_command(&mut cx);
         if let Some(observer) = observer {

@@ -68,6 +68,16 @@ pub enum TransactionCommand {
         waits: bool,
         /// The calls.
         calls: Vec<Call>,
+        /// Whether a yes is an [`Answer::Tried`](super::Answer::Tried), which has the calls' time.
+        reports_time: bool,
+    },
+    /// Participant: try the prepared calls again at a later time, which another participant has
+    /// reported, and vote again. After a no, the branch is gone.
+    Retime {
+        /// The transaction.
+        id: TransactionId,
+        /// The time. The group's time advances to it.
+        to: WallTime,
     },
     /// Home: commit the transaction, unless a call of its own is refused.
     ///
@@ -148,11 +158,17 @@ pub enum TransactionQuery {
 }
 
 impl TransactionCommand {
+    /// Returns whether the entry serves to give a transaction one time.
+    pub(crate) fn concerns_time(&self) -> bool {
+        matches!(self, Self::Prepare { reports_time: true, .. } | Self::Retime { .. })
+    }
+
     /// Returns the calls of the entry.
     pub fn calls(&self) -> &[Call] {
         match self {
             Self::Prepare { calls, .. } | Self::Commit { calls, .. } => calls,
             Self::Finish { .. }
+            | Self::Retime { .. }
             | Self::Forget { .. }
             | Self::Resolve { .. }
             | Self::Begin { .. }
@@ -246,8 +262,8 @@ pub(crate) fn take_blobs(input: &mut Bytes) -> Result<Vec<Bytes>, DecodeError> {
 impl Encode for TransactionCommand {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Prepare { id, home, expires, waits, calls } => {
-                out.push(1);
+            Self::Prepare { id, home, expires, waits, calls, reports_time } => {
+                out.push(if *reports_time { 9 } else { 1 });
                 id.encode(out);
                 put_u64(out, home.0);
                 put_u64(out, expires.0);
@@ -288,6 +304,11 @@ impl Encode for TransactionCommand {
                 id.encode(out);
                 decision.encode(out);
             }
+            Self::Retime { id, to } => {
+                out.push(10);
+                id.encode(out);
+                put_u64(out, to.0);
+            }
             Self::ForgetOverride { id } => {
                 out.push(8);
                 id.encode(out);
@@ -307,7 +328,8 @@ impl Decode for TransactionCommand {
         }
         let id = TransactionId::decode(input)?;
         Ok(match tag {
-            1 => Self::Prepare {
+            1 | 9 => Self::Prepare {
+                reports_time: tag == 9,
                 id,
                 home: GroupId(take_u64(input)?),
                 expires: WallTime(take_u64(input)?),
@@ -328,6 +350,7 @@ impl Decode for TransactionCommand {
             6 => Self::Begin { id, key: TransactionKey::decode(input)? },
             7 => Self::Override { id, decision: Decision::decode(input)? },
             8 => Self::ForgetOverride { id },
+            10 => Self::Retime { id, to: WallTime(take_u64(input)?) },
             tag => return Err(DecodeError::UnknownTag { what: "entry of a transaction", tag }),
         })
     }

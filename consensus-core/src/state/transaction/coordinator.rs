@@ -16,6 +16,11 @@
 //! The home is asked last, and is usually the last group that changes. A transaction without
 //! readers may have an earlier home ([`BusyKeys`](super::BusyKeys)). Its commit then must not wait
 //! for a lock, apart from a moment in the leader's [`LockQueue`](super::LockQueue).
+//!
+//! # Time
+//!
+//! Each group tries its calls at the time of its own log. If the calls of several groups read that
+//! time, the home prepares too, and then all vote again, at the latest of their times.
 
 #[cfg(feature = "mutants")]
 use super::wrong;
@@ -83,6 +88,8 @@ pub enum Effect {
         /// Whether it waits for locks.
         waits: bool,
     },
+    /// Ask a prepared group to vote again, unless its calls have seen the latest time or none.
+    Retime(usize),
     /// Ask a reader whether its answers are unchanged.
     Check(usize),
     /// Ask the home to commit, and to store that.
@@ -147,6 +154,17 @@ pub(super) enum Phase {
     Unknown,
 }
 
+/// Whether the groups must agree on the time of their calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Timing {
+    /// At most one of them reads it.
+    Separate,
+    /// They must, once all are prepared.
+    Shared,
+    /// They were asked to.
+    Retimed,
+}
+
 /// The coordinator of one transaction.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
@@ -156,6 +174,7 @@ pub struct Coordinator {
     /// Whether groups are asked one after the other, and wait for locks.
     pub(super) is_ordered: bool,
     pub(super) is_answered: bool,
+    pub(super) timing: Timing,
     /// How many votes were yes. Only a known bug uses it.
     #[cfg(feature = "mutants")]
     pub(super) votes: usize,
@@ -176,6 +195,7 @@ impl Coordinator {
             phase: Phase::Beginning,
             is_ordered,
             is_answered: false,
+            timing: Timing::Separate,
             #[cfg(feature = "mutants")]
             votes: 0,
             bugs: Bugs::default(),
@@ -188,6 +208,17 @@ impl Coordinator {
             coordinator.read(out);
         }
         coordinator
+    }
+
+    /// Gives the calls of all groups one time. The transaction must change at least two of them.
+    #[must_use]
+    pub fn sharing_time(self) -> Self {
+        Self { timing: Timing::Shared, ..self }
+    }
+
+    /// Returns whether the home prepares its branch. Otherwise it locks and commits with one entry.
+    pub fn prepares_home(&self) -> bool {
+        self.has_readers() || self.timing != Timing::Separate
     }
 
     /// Puts a known bug back, for tests that must find it.
@@ -293,13 +324,14 @@ impl Coordinator {
         let mut groups: Vec<usize> =
             self.with_role(Role::Group).filter(|at| self.is(*at, Standing::Idle)).collect();
         let count = self.with_role(Role::Group).count();
-        // The home prepares its branch only if reads are checked afterwards. Otherwise it locks and
-        // commits with one entry.
-        if groups.is_empty() && self.has_readers() && !self.bugs.has(Mutant::HomeLocksLate) {
+        if groups.is_empty() && self.prepares_home() && !self.bugs.has(Mutant::HomeLocksLate) {
             groups.extend(idle(Role::Home));
         }
         let is_one = self.is_ordered || count <= 1 || groups.iter().any(|at| self.is_home(*at));
         groups.truncate(if is_one { 1 } else { usize::MAX });
+        if groups.is_empty() && self.timing == Timing::Shared {
+            return self.retime(out);
+        }
         if groups.is_empty() {
             return self.check(out);
         }
@@ -307,6 +339,16 @@ impl Coordinator {
         for group in groups {
             self.set(group, Standing::Asked);
             out.push(Effect::Prepare { participant: group, waits });
+        }
+    }
+
+    /// Asks all prepared groups to vote again. They hold their locks, so none of them waits.
+    fn retime(&mut self, out: &mut Vec<Effect>) {
+        self.timing = Timing::Retimed;
+        let groups = Vec::from_iter(self.with_role(Role::Group).chain(self.with_role(Role::Home)));
+        for group in groups {
+            self.set(group, Standing::Asked);
+            out.push(Effect::Retime(group));
         }
     }
 
@@ -450,8 +492,7 @@ impl Coordinator {
         self.answer(verdict, out);
         let mut in_doubt = self.participants_in_doubt();
         in_doubt.extend(self.with_role(Role::Home).filter(|at| {
-            // Without readers, the home locks nothing before the decision.
-            self.has_readers() && !self.is(*at, Standing::Idle) && !self.is(*at, Standing::Done)
+            self.prepares_home() && !self.is(*at, Standing::Idle) && !self.is(*at, Standing::Done)
         }));
         for participant in in_doubt {
             if self.is(participant, Standing::Ready) {

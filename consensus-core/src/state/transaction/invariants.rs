@@ -2,7 +2,7 @@
 
 use super::{
     Coordinator, LockQueue, LockTable, Parts, Role, TransactionId, TransactionTable,
-    coordinator::{Phase, Standing},
+    coordinator::{Phase, Standing, Timing},
 };
 use crate::{
     base::invariant::{Checked, require},
@@ -87,7 +87,8 @@ pub fn check_coordinator(coordinator: &Coordinator) -> Checked {
     for (role, standing) in coordinator.roles.iter().zip(&coordinator.standings) {
         check_participant(coordinator, *role, *standing)?;
     }
-    if coordinator.is_ordered && coordinator.phase == Phase::Preparing {
+    let is_locking = coordinator.phase == Phase::Preparing && coordinator.timing != Timing::Retimed;
+    if coordinator.is_ordered && is_locking {
         let asked = coordinator.standings.iter().filter(|standing| **standing == Standing::Asked);
         require(asked.count() == 1, "an ordered attempt locks one at a time", coordinator)?;
     }
@@ -113,8 +114,7 @@ fn check_participant(coordinator: &Coordinator, role: Role, standing: Standing) 
         (Phase::Reading, Role::Service | Role::Group | Role::Home) => {
             require_one_of(&[Standing::Idle], "nothing is locked while a reader may wait")
         }
-        // Without readers, the home locks and commits with one entry.
-        (_, Role::Home) if !coordinator.has_readers() => Ok(()),
+        (_, Role::Home) if !coordinator.prepares_home() => Ok(()),
         (
             Phase::Checking | Phase::Deciding | Phase::Resolving,
             Role::Service | Role::Group | Role::Home,

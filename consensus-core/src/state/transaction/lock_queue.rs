@@ -84,6 +84,7 @@ impl Lock {
                 return Some(Self { parts, holder: None, wait: Wait::UntilFree });
             }
             TransactionCommand::Finish { .. }
+            | TransactionCommand::Retime { .. }
             | TransactionCommand::Forget { .. }
             | TransactionCommand::Resolve { .. }
             | TransactionCommand::Override { .. }

@@ -226,6 +226,32 @@ impl TransactionTable {
         self.branch_committed_by(command).filter(is_unread).map_or(&[], |branch| &branch.calls)
     }
 
+    /// Returns whether a prepared branch comes from a snapshot.
+    pub(crate) fn has_restored_branch(&self) -> bool {
+        self.branches.values().any(|branch| branch.is_restored)
+    }
+
+    /// Returns whether the calls of the branch that an entry commits still give the replies of
+    /// their trial. `is_same` compares two replies.
+    pub(crate) fn keeps_promise<S: AnyState + ?Sized>(
+        &self,
+        state: &S,
+        site: Site<'_>,
+        command: &TransactionCommand,
+        is_same: &dyn Fn(&[u8], &[u8]) -> bool,
+    ) -> bool {
+        // Only a branch from a snapshot may have been tried by another build.
+        let Some(branch) = self.branch_committed_by(command).filter(|branch| branch.is_restored)
+        else {
+            return true;
+        };
+        let prepared = Site { position: branch.position, refuses_new_fields: false, ..site };
+        let mut copy = copy_for_trial(state, &branch.parts, &branch.calls);
+        carry_out(&mut *copy, prepared.for_trial(), &branch.calls).is_ok_and(|(replies, _)| {
+            replies.iter().zip(&branch.replies).all(|(now, promised)| is_same(now, promised))
+        })
+    }
+
     /// Returns the idempotency key of the prepared branch that an entry ends.
     pub(crate) fn key_released_by(&self, command: &TransactionCommand) -> Option<&TransactionKey> {
         let (TransactionCommand::Commit { id, .. }
@@ -295,12 +321,13 @@ impl TransactionTable {
         command: &TransactionCommand,
     ) -> Result<Answer, Blocked> {
         match *command {
-            TransactionCommand::Prepare { id, home, expires, waits, ref calls } => {
+            TransactionCommand::Prepare { id, home, expires, waits, ref calls, .. } => {
                 self.prepare(state, site, (id, home, expires), waits, calls)
             }
             TransactionCommand::Commit {
                 id, expires, waits, ref calls, ref participants, ..
             } => self.commit(state, site, (id, expires, participants), waits, calls),
+            TransactionCommand::Retime { id, to } => Ok(self.retime(state, site, id, to)),
             TransactionCommand::Finish { id, decision } => {
                 Ok(self.finish(state, site, id, decision))
             }
@@ -366,6 +393,37 @@ impl TransactionTable {
         };
         self.branches.insert(id, branch);
         Ok(Answer::Accepted { replies })
+    }
+
+    /// Tries the calls of a prepared branch again at the time `to`, under the locks that it holds.
+    fn retime<S: AnyState + ?Sized>(
+        &mut self,
+        state: &mut S,
+        mut site: Site<'_>,
+        id: TransactionId,
+        to: WallTime,
+    ) -> Answer {
+        let Some(mut branch) = self.branches.remove(&id) else { return Answer::Expired };
+        // The rest of the position is new too, so that the trial draws numbers that are still free.
+        site.position.now = to.max(branch.position.now);
+        match self.try_calls(state, site, &branch.parts, &branch.calls, Mutant::EffectAtPrepare) {
+            Ok(tried) => {
+                let replies = self.keep_numbers(tried);
+                branch.position = site.position;
+                branch.replies.clone_from(&replies);
+                self.branches.insert(id, branch);
+                Answer::Accepted { replies }
+            }
+            Err(refusal) => {
+                self.locks.unlock(id, &branch.parts);
+                refusal
+            }
+        }
+    }
+
+    /// Returns the time that the calls of a prepared branch see.
+    pub(crate) fn time_of(&self, id: TransactionId) -> Option<WallTime> {
+        self.branches.get(&id).map(|branch| branch.position.now)
     }
 
     /// Carries calls out on a copy of the parts that they use, so that the state stays as it is.
@@ -477,7 +535,8 @@ impl TransactionTable {
             if decision == Decision::Commit && !self.bugs.has(Mutant::EffectAtPrepare) {
                 // The parts are as they were when the calls were tried, so the replies are the
                 // same.
-                let prepared = Site { position: branch.position, ..site };
+                let prepared =
+                    Site { position: branch.position, refuses_new_fields: false, ..site };
                 self.effects = carry_out(state, prepared, &branch.calls).unwrap_or_default().1;
                 self.changes.note(&branch.parts, self.applied);
             }

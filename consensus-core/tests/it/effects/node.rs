@@ -201,6 +201,7 @@ impl Node {
     pub(super) fn prepare(&mut self, id: u128, key: &str, steps: impl Into<Vec<Step>>) {
         let calls = vec![Call::Command(command(key, steps))];
         self.transact(TransactionCommand::Prepare {
+            reports_time: false,
             id: TransactionId(id),
             home: GroupId(7),
             expires: WallTime(u64::MAX),

@@ -130,6 +130,7 @@ fn marked_transaction_keeps_its_higher_size_limit() {
     node.server = Server::new(config, node.saved(), &mut Vec::new());
     node.route(1);
     let prepare = TransactionCommand::Prepare {
+        reports_time: false,
         id: TransactionId(1),
         home: GroupId(7),
         expires: WallTime(u64::MAX),

@@ -25,7 +25,7 @@ fn prepare(calls: Vec<Call>) -> TransactionCommand {
     let home = GroupId(9);
     let expires = EXPIRES;
     let waits = false;
-    TransactionCommand::Prepare { id: ID, home, expires, waits, calls }
+    TransactionCommand::Prepare { reports_time: false, id: ID, home, expires, waits, calls }
 }
 
 // Goal: a leader accepts only calls that can be part of a transaction, and queries of limited

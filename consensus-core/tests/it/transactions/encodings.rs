@@ -57,7 +57,7 @@ fn command(random: &mut Random) -> TransactionCommand {
         0 => {
             let home = GroupId(random.any());
             let calls = list(random, call);
-            TransactionCommand::Prepare { id, home, expires, waits, calls }
+            TransactionCommand::Prepare { reports_time: false, id, home, expires, waits, calls }
         }
         1 => TransactionCommand::Commit {
             id,

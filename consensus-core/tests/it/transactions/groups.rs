@@ -33,7 +33,8 @@ pub(crate) fn locked_part_is_refused_or_waited_for() {
     let expires = EXPIRES;
     let waits = true;
     let calls = vec![deposit("a", 2)];
-    let waiting = TransactionCommand::Prepare { id: OTHER, home, expires, waits, calls };
+    let waiting =
+        TransactionCommand::Prepare { reports_time: false, id: OTHER, home, expires, waits, calls };
     assert_eq!(group.try_transact(waiting.clone()), Err(Rejection::Locked));
     assert_eq!(
         group.transact(commit(OTHER, vec![withdraw("a", 1)], vec![])),

@@ -180,7 +180,14 @@ impl Group {
         let home = GroupId(9);
         let expires = EXPIRES;
         let waits = false;
-        self.transact(TransactionCommand::Prepare { id, home, expires, waits, calls })
+        self.transact(TransactionCommand::Prepare {
+            reports_time: false,
+            id,
+            home,
+            expires,
+            waits,
+            calls,
+        })
     }
 
     pub(crate) fn finish(&mut self, id: TransactionId, decision: Decision) -> Answer {
@@ -337,9 +344,17 @@ impl Run {
                 self.is_home_prepared |= group == home;
                 let expires = EXPIRES;
                 let home = self.groups[home].id;
-                let prepare = TransactionCommand::Prepare { id: ID, home, expires, waits, calls };
+                let prepare = TransactionCommand::Prepare {
+                    reports_time: false,
+                    id: ID,
+                    home,
+                    expires,
+                    waits,
+                    calls,
+                };
                 Some(Event::Voted(participant, vote(self.groups[group].try_transact(prepare))))
             }
+            Effect::Retime(_) => unreachable!("no call of these tests reads the time"),
             Effect::Check(at) => {
                 let since = self.read_at;
                 let queries = queries(at);

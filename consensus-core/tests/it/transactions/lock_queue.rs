@@ -28,7 +28,10 @@ fn prepare(ticket: u64, id: TransactionId, waits: bool) -> Submission {
     let home = GroupId(9);
     let expires = EXPIRES;
     let calls = vec![deposit("a", 1)];
-    submission(ticket, TransactionCommand::Prepare { id, home, expires, waits, calls })
+    submission(
+        ticket,
+        TransactionCommand::Prepare { reports_time: false, id, home, expires, waits, calls },
+    )
 }
 
 fn admit(queue: &mut LockQueue, group: &Group, submission: &Submission) -> Admission {
@@ -163,8 +166,10 @@ fn unreadable_call_uses_the_whole_state() {
     let expires = EXPIRES;
     let waits = true;
     let calls = vec![Call::Command(kv::encode(&"?"))];
-    let unreadable =
-        submission(1, TransactionCommand::Prepare { id: ID, home, expires, waits, calls });
+    let unreadable = submission(
+        1,
+        TransactionCommand::Prepare { reports_time: false, id: ID, home, expires, waits, calls },
+    );
     assert_eq!(admit(&mut queue, &group, &unreadable), Admission::Propose(unreadable));
     assert_eq!(admit(&mut queue, &group, &prepare(2, OTHER, true)), Admission::Waits);
 }

@@ -38,7 +38,14 @@ fn send(
 fn prepare(group: &mut Group, id: TransactionId) -> Result<Answer, Rejection> {
     let calls = vec![withdraw("a", 30)];
     let home = GroupId(2);
-    let prepare = TransactionCommand::Prepare { id, home, expires: EXPIRES, waits: true, calls };
+    let prepare = TransactionCommand::Prepare {
+        reports_time: false,
+        id,
+        home,
+        expires: EXPIRES,
+        waits: true,
+        calls,
+    };
     send(group, prepare, check("a", 5))
 }
 

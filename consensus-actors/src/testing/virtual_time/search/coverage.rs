@@ -42,6 +42,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("disk slow", 250),
     ("disk stalled", 250),
     ("divergence repaired", 8),
+    ("careless release deployed", 25),
     ("drain", 70),
     ("eventual command", 300),
     ("eventual session", 200),

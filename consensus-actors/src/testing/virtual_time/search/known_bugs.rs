@@ -5,6 +5,7 @@ use consensus_core::mutants::NodeMutant;
 use super::{
     absence::Missed,
     callers::Work,
+    careless::program::Change,
     mistakes::Mistake,
     operator::Action,
     plan::{Ending, Finale, Plan},
@@ -348,6 +349,9 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         NodeMutant::ReplyAppliedAgain
         | NodeMutant::FullOutboxRefusesReply
         | NodeMutant::FullOutboxRefusesSink => plan.work.contains(&Work::Payment),
+        NodeMutant::OtherBuildReplays | NodeMutant::ReceiptUnchecked => {
+            plan.next_release == Some(Change::Fee)
+        }
         NodeMutant::UpdateNotCompared => plan.has_meters,
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {

@@ -18,6 +18,7 @@
 //!
 //! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
 //! In a few others, an update makes the replicas diverge, and they are repaired (`divergence.rs`).
+//! In a few others, the operator deploys a careless release (`careless/`).
 //! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
 //! In a few others, callers overload the cluster, and its services hang (`overload/`).
 //! In a few others, the callers run workflows (`workflows/`).
@@ -30,6 +31,7 @@ mod absence;
 mod aftermath;
 mod archives;
 mod callers;
+mod careless;
 mod coverage;
 mod desks;
 mod divergence;
@@ -89,6 +91,9 @@ const SECOND_STORM: Duration = Duration::from_secs(6);
 
 /// Runs all phases on a new cluster. Panics if a check fails.
 async fn run(mut service: Rc<Service>, mut random: Random) {
+    if let Some(change) = service.plan.next_release {
+        return careless::play(&service, change, &mut random).await;
+    }
     if service.plan.has_meters {
         return divergence::play(&service, &mut random).await;
     }

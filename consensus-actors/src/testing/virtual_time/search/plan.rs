@@ -8,6 +8,7 @@ use consensus_core::Capability;
 use super::{
     absence::{GROWTH_BYTES, Missed},
     callers::Work,
+    careless::{self, program::Change},
     key_mistakes::{self, KeyMistake},
     mistakes::Mistake,
     operator::Action,
@@ -35,10 +36,11 @@ const PROTOCOLS: [Protocol; 8] = [
     Protocol::Raft,
 ];
 
-/// The version of the framework in the previous release.
-const RELEASED_FRAMEWORK: u32 = 7;
+/// The versions of the framework in the previous release, and in the one before that.
+const RELEASED_FRAMEWORK: u32 = 8;
+const FORMER_FRAMEWORK: u32 = 7;
 
-/// The version in the release before that. Only scenarios begin with it.
+/// The version in a still earlier release. Only scenarios begin with it.
 pub(super) const OLDER_FRAMEWORK: u32 = 5;
 
 /// The limit of a command. The other sizes have about the same proportions to it as on a real node.
@@ -119,6 +121,8 @@ pub(super) struct Plan {
     pub(super) has_archive: bool,
     /// Whether a lean cluster hosts the program whose replicas diverge.
     pub(super) has_meters: bool,
+    /// If set, a lean cluster hosts purses, and is updated to a release with this change.
+    pub(super) next_release: Option<Change>,
     /// If set, a lean cluster has the real timing, and hosts the program for overload.
     pub(super) bottlenecks: Option<Bottlenecks>,
     pub(super) has_leases: bool,
@@ -258,13 +262,14 @@ impl Plan {
             has_people: false,
             has_archive: false,
             has_meters: false,
+            next_release: None,
             bottlenecks: None,
             has_leases: false,
             quorums: None,
             first_clock_error_ms: 0,
             liar: None,
             begins_outdated: false,
-            outdated_framework: RELEASED_FRAMEWORK,
+            outdated_framework: FORMER_FRAMEWORK,
             keys: 6,
             has_long_keys: false,
             has_many_regions: false,
@@ -300,6 +305,9 @@ impl Plan {
         }
         if turn % 32 == 22 && protocol != Protocol::Pbft {
             return Self::of_divergence(protocol, random);
+        }
+        if matches!(turn % 32, 6 | 19) && !protocol.is_byzantine() {
+            return careless::choose_plan(protocol, random);
         }
         if turn % 32 == 26 && !protocol.is_byzantine() {
             return overload::choose_plan(protocol, random);
@@ -412,6 +420,11 @@ impl Plan {
             has_eventual_family: protocol != Protocol::Pbft && random.chance(200),
             liar: (protocol == Protocol::Pbft && random.chance(500)).then(|| random.between(1, 4)),
             begins_outdated: random.chance(200),
+            outdated_framework: if seed.is_multiple_of(3) {
+                FORMER_FRAMEWORK
+            } else {
+                RELEASED_FRAMEWORK
+            },
 
             keys: random.between(6, 10) as usize,
             has_long_keys,

@@ -353,6 +353,8 @@ pub(super) struct Release {
     pub(super) lacks_trips: bool,
     /// Whether this is a later release, whose accounts have another form.
     pub(super) converts_states: bool,
+    /// What it has changed in the purses. Only this makes it another build.
+    pub(super) change: Option<super::careless::program::Change>,
     pub(super) is_on_disk: bool,
 }
 
@@ -394,6 +396,9 @@ pub(super) async fn host(
         host_bank(node, release, Arc::clone(&outside)).await?
     };
     let node = &handles.node;
+    if plan.next_release.is_some() {
+        super::careless::program::host(node, &plan, release).await?;
+    }
     if plan.has_meters {
         super::meters::host(node, &plan, release).await?;
     }

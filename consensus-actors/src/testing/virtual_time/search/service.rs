@@ -121,6 +121,7 @@ impl Service {
                 lacks_family: false,
                 lacks_trips: false,
                 converts_states: false,
+                change: None,
                 is_on_disk: false,
             },
         };
@@ -158,6 +159,7 @@ impl Service {
             lacks_family: false,
             lacks_trips: false,
             converts_states: false,
+            change: None,
             is_on_disk: false,
         };
         let successor = Self {
@@ -255,6 +257,10 @@ impl Service {
     fn start(self: &Rc<Self>, id: u64) {
         let setup = self.setup(id);
         let keys = self.has_keys().then(|| self.keys_of(id));
+        if self.plan.next_release.is_some() {
+            self.machines
+                .install(id, if setup.release.change.is_some() { "next" } else { "first" });
+        }
         let limits = self.plan.limits(setup.release.is_outdated);
         let builder =
             settings::configure(self.configure(id, &setup), &self.plan, setup.wrong_setting);

@@ -16,6 +16,7 @@ use tracing::Level;
 
 use super::{
     callers::Work,
+    careless::program::Change,
     coverage, known_bugs,
     operator::Action,
     plan::Plan,
@@ -197,6 +198,13 @@ fn seed_with_an_archive_passes() {
     check_seeds(first_seed_with(|plan| {
         plan.has_archive && plan.storage_memory.is_none() && plan.nodes == 3
     }));
+}
+
+#[test]
+fn seeds_with_careless_releases_pass() {
+    for change in Change::ALL {
+        check_seeds(first_seed_with(|plan| plan.next_release == Some(change) && plan.nodes == 3));
+    }
 }
 
 #[test]

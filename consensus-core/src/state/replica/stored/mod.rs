@@ -26,7 +26,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AnyReplica, AnyState, Commands, Rejection, Replica, Reply, StateType, size_sample::SizeSample,
+    AnyReplica, AnyState, Commands, Rejection, Replica, Reply, StateType,
+    size_sample::SizeSample,
+    undo::{Step, Steps},
 };
 use crate::{
     base::{
@@ -63,6 +65,8 @@ pub struct StoredStates {
     unencoded: BTreeMap<String, Decoded>,
     /// The length of their rows.
     unencoded_bytes: usize,
+    /// Whether the replica undoes failed commands with the steps of these states.
+    records_steps: bool,
     /// The length of the rows that were deleted since the head was saved.
     deleted_bytes: usize,
     /// The first key whose row has an earlier encoding that this process has not tried to read. It
@@ -91,11 +95,13 @@ struct Decoded {
     row_bytes: Option<usize>,
     /// The number of commands since the state was decoded.
     changes: usize,
+    /// These commands, as far as they can be run again on the row.
+    steps: Steps,
 }
 
 impl Clone for Decoded {
     fn clone(&self) -> Self {
-        Self { family: self.family.copy(None), ..*self }
+        Self { family: self.family.copy(None), steps: Steps::default(), ..*self }
     }
 }
 
@@ -129,6 +135,7 @@ impl StoredStates {
             changing: None,
             unencoded: BTreeMap::new(),
             unencoded_bytes: 0,
+            records_steps: false,
             deleted_bytes: 0,
         }
     }
@@ -157,7 +164,7 @@ impl StoredStates {
             Some(row) => self.decode_row(key, row),
             None => (self.state_type.default)(),
         };
-        Decoded { family, row_bytes: row.map(|row| row.len()), changes: 0 }
+        Decoded { family, row_bytes: row.map(|row| row.len()), changes: 0, steps: Steps::default() }
     }
 
     /// Calls `read` with a family that has the present state of a key.
@@ -191,12 +198,48 @@ impl StoredStates {
             return;
         }
         self.summary.count += usize::from(state.row_bytes.is_none());
+        // Without all its steps, the state would have to be copied for each command.
+        let lacks_steps = state.changes > state.steps.count() && self.records_steps;
         state.changes += 1;
-        if state.changes * BYTES_PER_COMMAND >= state.row_bytes.unwrap_or(0) {
+        if lacks_steps || state.changes * BYTES_PER_COMMAND >= state.row_bytes.unwrap_or(0) {
             // The next checkpoint reports an error, unless a command repairs the state before.
             self.store(key, state).ok();
         } else {
             self.keep_unencoded(key, state);
+        }
+    }
+
+    /// Returns whether the state of a key follows from its row and its steps.
+    pub(super) fn can_rebuild(&self, key: &str) -> bool {
+        // A row of no bytes only lists the key.
+        let follows_from_row =
+            |state: &Decoded| state.changes == state.steps.count() && state.row_bytes != Some(0);
+        self.changing.is_none() && self.unencoded.get(key).is_none_or(follows_from_row)
+    }
+
+    /// Records the command that has just changed the state of a key, unless the row has it.
+    pub(super) fn add_step(&mut self, key: &str, step: Step<'_>) {
+        self.records_steps = true;
+        if let Some(state) = self.unencoded.get_mut(key) {
+            state.steps.push(step);
+        }
+    }
+
+    /// Takes back what the present command has changed.
+    pub(super) fn rebuild_changing(&mut self) {
+        let Some((key, damaged)) = self.changing.take() else { return };
+        let mut state =
+            Decoded { steps: damaged.steps, changes: damaged.changes, ..self.load(&key) };
+        state.steps.apply_to(&mut *state.family);
+        self.indexes.indexes.end_change(&key, &index_values(&key, &*state.family));
+        if state.changes > 0 {
+            self.keep_unencoded(key, state);
+        }
+    }
+
+    pub(super) fn forget_steps(&mut self) {
+        for state in self.unencoded.values_mut() {
+            state.steps = Steps::default();
         }
     }
 
@@ -279,6 +322,10 @@ fn index_values(key: &str, family: &dyn AnyState) -> impl Fn(&str, &mut Values) 
 impl AnyState for StoredStates {
     fn state_type(&self) -> &'static StateType {
         self.state_type
+    }
+
+    fn erased(&mut self) -> &mut dyn AnyState {
+        self
     }
 
     fn apply_first(

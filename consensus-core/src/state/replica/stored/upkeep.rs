@@ -100,7 +100,12 @@ impl StoredStates {
                 Ok(converted) => self.insert_row(&key, converted),
                 // As after a command, the next checkpoint reports the error.
                 Err(_) => {
-                    let state = super::Decoded { family, row_bytes: Some(row.len()), changes: 0 };
+                    let state = super::Decoded {
+                        family,
+                        row_bytes: Some(row.len()),
+                        changes: 0,
+                        steps: Default::default(),
+                    };
                     self.keep_unencoded(key, state);
                 }
             }

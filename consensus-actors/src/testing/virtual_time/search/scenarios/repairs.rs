@@ -126,6 +126,7 @@ fn ways_to_spread() -> [(&'static str, Vec<Bytes>); 5] {
     let calls = vec![Call::Command(operation(None, "vote", &[]))];
     let key = TransactionKey::claim(b"order", 0);
     let prepare = TransactionCommand::Prepare {
+        reports_time: false,
         id,
         home: GroupId::named("elsewhere"),
         expires: NEVER,

@@ -161,8 +161,15 @@ fn reply_of_a_sink_outlasts_a_long_lock() {
         let id = TransactionId(1);
         let calls = vec![Call::Command(grant)];
         let expires = WallTime(u64::MAX);
-        send(TransactionCommand::Prepare { id, home: GroupId(7), expires, waits: true, calls })
-            .await;
+        send(TransactionCommand::Prepare {
+            reports_time: false,
+            id,
+            home: GroupId(7),
+            expires,
+            waits: true,
+            calls,
+        })
+        .await;
 
         lock(&service.outside).provider.is_down = false;
         sleep(Duration::from_secs(12)).await;

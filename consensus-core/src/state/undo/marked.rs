@@ -1,9 +1,9 @@
-//! Undoes a command that fails: `#[command(atomic)]`.
+//! `#[command(atomic)]`. In the entries from before version 9 of the framework, only a command with
+//! this mark is undone.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use super::state_machine::Cx;
-use crate::base::node_mutant::Mutant;
+use crate::state::state_machine::Cx;
 
 impl Cx {
     /// Runs a command. If it panics or its reply is an error, the state is as before and the command
@@ -16,9 +16,7 @@ impl Cx {
         command: impl FnOnce(&mut S, &mut Self) -> R,
         is_error: impl FnOnce(&R) -> bool,
     ) -> R {
-        // A transaction drops its own copy if a call fails, and otherwise repeats the same calls.
-        // They then succeed again, because they are deterministic and the state was locked.
-        if std::mem::take(&mut self.is_undone_by_transaction) {
+        if std::mem::take(&mut self.is_undone_by_caller) {
             return command(state, self);
         }
         // Until then, some replicas run a release that keeps the changes of a failed command.
@@ -33,12 +31,8 @@ impl Cx {
 
         let result = catch_unwind(AssertUnwindSafe(|| command(state, self)));
         if result.as_ref().map_or(true, is_error) {
-            if !self.bugs.has(Mutant::FailedCommandChangesState) {
-                *state = state_before;
-            }
-            if !self.bugs.has(Mutant::FailedCommandHasEffects) {
-                self.collected.items.truncate(effects_before);
-            }
+            *state = state_before;
+            self.collected.items.truncate(effects_before);
             self.collected.deletes = deletes_before;
             self.last_dot = dot_before;
             // The counter stays raised, because the error may contain one of its numbers.

@@ -1,0 +1,270 @@
+//! Keeps a second copy of each large state, from which a failed command is undone.
+//!
+//! A successful command is only queued here, and a worker runs it on the copy. After a failure, the
+//! copy catches up, and is copied back. A single state for which the memory has no room is kept in
+//! a file instead.
+
+use std::{
+    collections::VecDeque,
+    io::{self, BufReader, BufWriter, Write},
+    mem,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use consensus_core::{
+    msgpack::Nils,
+    replica::{AnyState, CommandStep, Spare, Steps},
+};
+use tokio::time::Instant;
+
+use crate::{
+    base::sync::lock,
+    surroundings::{DiskPath, FileCursor, Platform, Workers, disk::Open},
+};
+
+/// A state that takes longer to copy gets a spare. In a family, each spare also costs memory, and a
+/// slow state delays only a share of the commands.
+const SINGLE_COPY_MAX: Duration = Duration::from_micros(1);
+const FAMILY_COPY_MAX: Duration = Duration::from_micros(10);
+
+/// A copy is timed so often, because the thread may have been interrupted.
+const MEASUREMENTS: usize = 3;
+
+/// The worker gets the steps when they span this time, or take this memory. A failure waits for all
+/// that it has not run.
+const BATCH_AGE_MAX: Duration = Duration::from_millis(5);
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// With more batches in the queue, the group waits for its worker.
+const BATCHES_MAX: usize = 64;
+
+/// The time between two looks at the free memory.
+const MEMORY_CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// A state with an encoding of up to this length is copied however little memory is free.
+const SMALL_BYTES: usize = 256 << 10;
+
+/// The file is written again when the steps that follow it take so much memory.
+const FILE_STEPS_BYTES_MAX: usize = 32 << 20;
+
+/// A warning is logged when failures have taken so long, within a minute.
+const COSTLY_UNDO: Duration = Duration::from_secs(3);
+
+/// The spare copies of one replica.
+pub(crate) struct SpareCopies {
+    group: Arc<str>,
+    platform: Arc<dyn Platform>,
+    workers: Workers,
+    /// The place for a state that has no room in memory; `None` if memory is not limited.
+    scratch: Option<DiskPath>,
+    copies: Option<Arc<Copies>>,
+    file: Option<FileCursor>,
+    /// The steps that the worker has not got, or all that follow the file.
+    steps: Steps,
+    first_step_at: Instant,
+    /// When the memory was last looked at, and whether it had room for a copy.
+    room: Option<(Instant, bool)>,
+    /// Since when the time for failures is summed up, and the sum; `None` after the warning.
+    undo_time: Option<(Instant, Duration)>,
+}
+
+/// The copies, and the steps that they have yet to run. Whoever runs steps holds `states`.
+struct Copies {
+    states: Mutex<Box<dyn AnyState>>,
+    queue: Mutex<VecDeque<Steps>>,
+}
+
+impl Copies {
+    fn catch_up(&self) -> MutexGuard<'_, Box<dyn AnyState>> {
+        let mut states = lock(&self.states);
+        let next = || lock(&self.queue).pop_front();
+        while let Some(steps) = next() {
+            steps.apply_to(&mut **states);
+        }
+        states
+    }
+}
+
+impl SpareCopies {
+    pub(crate) fn boxed(
+        group: Arc<str>,
+        platform: Arc<dyn Platform>,
+        workers: Workers,
+        scratch: Option<DiskPath>,
+    ) -> Box<Self> {
+        let now = Instant::now();
+        Box::new(Self {
+            group,
+            platform,
+            workers,
+            scratch,
+            copies: None,
+            file: None,
+            steps: Steps::default(),
+            first_step_at: now,
+            room: None,
+            undo_time: Some((now, Duration::ZERO)),
+        })
+    }
+
+    /// Queues the recent steps. Returns the copies, and the length of their queue.
+    fn queue_steps(&mut self) -> Option<(Arc<Copies>, usize)> {
+        let copies = Arc::clone(self.copies.as_ref()?);
+        let mut queue = lock(&copies.queue);
+        queue.push_back(mem::take(&mut self.steps));
+        let length = queue.len();
+        drop(queue);
+        Some((copies, length))
+    }
+
+    fn has_room(&mut self) -> bool {
+        if self.scratch.is_none() {
+            return true;
+        }
+        self.room.take_if(|(read_at, _)| read_at.elapsed() >= MEMORY_CHECK_EVERY);
+        let read = || {
+            let memory = self.platform.memory();
+            // The copies that exist are part of what is used.
+            let has_room = if self.copies.is_some() {
+                !memory.is_scarce()
+            } else {
+                memory.has_room_for_copy()
+            };
+            (Instant::now(), has_room)
+        };
+        self.room.get_or_insert_with(read).1
+    }
+
+    /// Returns a copy of a state, if that takes long to make.
+    fn copy_if_slow(&self, states: &dyn AnyState, key: &str) -> Option<Box<dyn AnyState>> {
+        let limit = if states.is_family() { FAMILY_COPY_MAX } else { SINGLE_COPY_MAX };
+        for measurement in 1..=MEASUREMENTS {
+            let began = Instant::now();
+            let copy = states.copy_state(key);
+            let took = self.platform.measured_since(began);
+            if took <= limit {
+                break;
+            }
+            if measurement == MEASUREMENTS || took > BATCH_AGE_MAX {
+                return Some(copy);
+            }
+        }
+        None
+    }
+
+    fn write_file(state: &dyn AnyState, path: &DiskPath) -> io::Result<FileCursor> {
+        let file = path.open_cursor(Open::Create)?;
+        // The open file stays readable, and no copy of the data remains if the process is killed.
+        path.remove()?;
+        let mut writer = BufWriter::new(file);
+        state.write_to(&mut writer, Nils::Ignored).map_err(io::Error::other)?;
+        writer.flush()?;
+        Ok(writer.into_parts().0)
+    }
+
+    fn restore_from_file(&mut self, state: &mut dyn AnyState) {
+        let Some(file) = &mut self.file else { return };
+        file.rewind();
+        match state.reload(&mut BufReader::new(file)) {
+            Ok(()) => self.steps.apply_to(state),
+            Err(error) => self.platform.end_process("the spare copy of a state", &error),
+        }
+    }
+
+    fn free(&self, garbage: impl Send + 'static) {
+        (self.workers)(Box::new(move || drop(garbage)));
+    }
+
+    fn note_undo(&mut self, command: &[u8], took: Duration) {
+        let Some((since, sum)) = &mut self.undo_time else { return };
+        if since.elapsed() > Duration::from_secs(60) {
+            (*since, *sum) = (Instant::now(), Duration::ZERO);
+        }
+        *sum += took;
+        if *sum > COSTLY_UNDO {
+            self.undo_time = None;
+            tracing::warn!(
+                group = %self.group, command = consensus_core::operation_name(command), ?took,
+                "failed commands delay this group, because each costs a copy of a large state; \
+                 mark the command `checks_first` if it changes nothing before it returns an \
+                 error, or split the state into a family"
+            );
+        }
+    }
+}
+
+impl Spare for SpareCopies {
+    fn add_if_large(&mut self, states: &dyn AnyState, key: &str) -> bool {
+        if !self.has_room() {
+            let is_small =
+                || states.write_to(&mut vec![0; SMALL_BYTES].as_mut_slice(), Nils::Ignored).is_ok();
+            let Some(path) = self.scratch.as_ref().filter(|_| !states.is_family() && !is_small())
+            else {
+                return false;
+            };
+            self.file = Self::write_file(states, path).ok();
+            return self.file.is_some();
+        }
+        let Some(mut copy) = self.copy_if_slow(states, key) else { return false };
+        match &self.copies {
+            Some(copies) => lock(&copies.states).replace_state(key, &mut *copy),
+            None => {
+                let copies = Copies { states: Mutex::new(copy), queue: Mutex::default() };
+                self.copies = Some(Arc::new(copies));
+            }
+        }
+        true
+    }
+
+    #[inline]
+    fn follow(&mut self, step: CommandStep<'_>) -> bool {
+        self.steps.push(step);
+        let count = self.steps.count();
+        if self.file.is_some() {
+            return self.steps.bytes() < FILE_STEPS_BYTES_MAX;
+        }
+        if count == 1 {
+            self.first_step_at = Instant::now();
+        }
+        // Reading the clock would be a good part of a cheap command.
+        let is_old = (count.is_power_of_two() || count.is_multiple_of(64))
+            && self.first_step_at.elapsed() >= BATCH_AGE_MAX;
+        if !is_old && self.steps.bytes() < BATCH_BYTES_MAX {
+            return true;
+        }
+        match self.queue_steps() {
+            // With a longer queue, a worker is under way already.
+            Some((copies, 1)) => (self.workers)(Box::new(move || drop(copies.catch_up()))),
+            Some((copies, BATCHES_MAX..)) => drop(copies.catch_up()),
+            Some(_) | None => {}
+        }
+        self.has_room()
+    }
+
+    fn restore(&mut self, states: &mut dyn AnyState, key: &str, command: &[u8]) {
+        let began = Instant::now();
+        match self.queue_steps() {
+            Some((copies, _)) => {
+                let mut copy = copies.catch_up().copy_state(key);
+                states.replace_state(key, &mut *copy);
+                self.free(copy);
+            }
+            None => self.restore_from_file(states),
+        }
+        self.note_undo(command, began.elapsed());
+    }
+
+    fn remove(&mut self, key: &str, is_last: bool) {
+        if is_last {
+            self.steps = Steps::default();
+            self.file = None;
+            if let Some(copies) = self.copies.take() {
+                lock(&copies.queue).clear();
+                self.free(copies);
+            }
+        } else if let Some((copies, _)) = self.queue_steps() {
+            copies.catch_up().remove_state(key);
+        }
+    }
+}

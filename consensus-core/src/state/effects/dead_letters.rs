@@ -1,0 +1,112 @@
+//! The messages that a group has refused, and the timers whose commands have failed.
+//!
+//! No message is ever dropped: a full table stops the deliveries instead. A timer cannot wait like
+//! that, so only its latest failure is kept, and the oldest of these letters make room.
+
+use std::{collections::BTreeMap, ops::Deref};
+
+use twox_hash::XxHash3_64;
+
+use super::{DEAD_LETTERS_LIMIT, Item, ItemList, Kind, Limit};
+use crate::base::time::WallTime;
+
+/// How many letters of timers a group keeps.
+const TIMER_LETTERS_LIMIT: Limit = Limit { items: 10_000, bytes: 16 << 20 };
+
+/// The key of a state, and the hash of a timer's name.
+type TimerId = (Vec<u8>, u64);
+
+/// All dead letters of a group, by revision.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DeadLetters {
+    all: ItemList,
+    of_timers: ItemList,
+    revision_by_timer: BTreeMap<TimerId, u64>,
+}
+
+/// Returns the letter for a timer whose command has failed. A letter's name is the `refusal`, so
+/// the timer's name is kept as a hash, in place of a period.
+pub(crate) fn letter_of_timer(timer: &Item, now: WallTime, refusal: &[u8], command: &[u8]) -> Item {
+    let name_hash = XxHash3_64::oneshot(timer.name()).max(1);
+    Item::new(Kind::DeadLetter, now, timer.key(), refusal, command).with_period(name_hash)
+}
+
+fn timer_of(letter: &Item) -> Option<TimerId> {
+    letter.period().map(|name_hash| (letter.key().to_vec(), name_hash))
+}
+
+impl DeadLetters {
+    /// Returns whether there is no room for another refused message.
+    pub(crate) fn refuses_messages(&self) -> bool {
+        self.all.len() - self.of_timers.len() >= DEAD_LETTERS_LIMIT.items
+            || self.all.bytes() - self.of_timers.bytes() >= DEAD_LETTERS_LIMIT.bytes
+    }
+
+    /// Adds a letter whose revision is above all others.
+    pub(crate) fn push(&mut self, letter: Item) {
+        if let Some(timer) = timer_of(&letter) {
+            if let Some(&earlier) = self.revision_by_timer.get(&timer) {
+                self.remove_revision(earlier);
+            }
+            while TIMER_LETTERS_LIMIT.is_reached_by(&self.of_timers)
+                && let Some(oldest) = self.of_timers.first()
+            {
+                self.remove_revision(oldest.revision());
+            }
+            self.revision_by_timer.insert(timer, letter.revision());
+            self.of_timers.push(letter.clone());
+        }
+        self.all.push(letter);
+    }
+
+    pub(crate) fn remove_revision(&mut self, revision: u64) -> Option<Item> {
+        let letter = self.all.remove_revision(revision)?;
+        if let Some(timer) = timer_of(&letter) {
+            self.revision_by_timer.remove(&timer);
+            self.of_timers.remove_revision(revision);
+        }
+        Some(letter)
+    }
+}
+
+impl Deref for DeadLetters {
+    type Target = ItemList;
+
+    fn deref(&self) -> &ItemList {
+        &self.all
+    }
+}
+
+impl From<ItemList> for DeadLetters {
+    fn from(list: ItemList) -> Self {
+        let mut letters = Self::default();
+        list.iter().for_each(|letter| letters.push(letter.clone()));
+        letters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a timer keeps one letter, and failing timers neither block nor displace a message.
+    #[test]
+    fn timers_take_no_room_from_messages() {
+        let mut letters = DeadLetters::default();
+        letters.push(Item::new(Kind::DeadLetter, WallTime(0), b"", b"", b"").with_revision(1));
+        let mut revisions = 2..;
+        let mut fail = |letters: &mut DeadLetters, key: usize| {
+            let timer = Item::new(Kind::Timer, WallTime(0), key.to_string().as_bytes(), b"t", b"");
+            let letter = letter_of_timer(&timer, WallTime(0), b"no", b"");
+            letters.push(letter.with_revision(revisions.next().unwrap()));
+        };
+        fail(&mut letters, 0);
+        fail(&mut letters, 0);
+        assert_eq!(Vec::from_iter(letters.iter().map(Item::revision)), [1, 3]);
+
+        (1..=TIMER_LETTERS_LIMIT.items).for_each(|key| fail(&mut letters, key));
+        assert_eq!(letters.len(), TIMER_LETTERS_LIMIT.items + 1);
+        assert_eq!(Vec::from_iter(letters.iter().take(2).map(Item::revision)), [1, 4]);
+        assert!(!letters.refuses_messages());
+    }
+}

@@ -1,0 +1,181 @@
+//! Runs one of the user's commands, with all that surrounds it: locks, undo, new fields, effects.
+
+use std::mem;
+
+#[cfg(feature = "mutants")]
+use super::wrong;
+use super::{AnyState, Commands, Rejection, Replica, Reply, undo::Step};
+use crate::{
+    base::bug_switch::mutant,
+    state::{
+        items::Collected,
+        reply::collect_reply,
+        state_machine::{Cx, Failure, Undo},
+        transaction::{Parts, Position},
+    },
+};
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Removes and executes the first of `commands`, whose encoding is `command`.
+    #[inline]
+    pub(super) fn execute_single(&mut self, commands: &mut dyn Commands, command: &[u8]) -> Reply {
+        let mut scratch = mem::take(&mut self.scratch);
+        let reply = collect_reply(&mut scratch, |out| self.execute_first(commands, command, out));
+        self.scratch = scratch;
+        reply
+    }
+
+    /// Does the same, and appends the reply to `out`. After an error, `out` may have a part of it.
+    #[inline(always)]
+    pub(super) fn execute_first(
+        &mut self,
+        commands: &mut dyn Commands,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let Some(parts) = commands.first_parts(self.notes_parts || self.has_locks()) else {
+            // It has panicked while it was decoded.
+            commands.skip_first();
+            return Err(if self.undoes_failures() {
+                Rejection::Undone
+            } else {
+                Rejection::Panicked
+            });
+        };
+        if self.is_locked(&parts) {
+            commands.skip_first();
+            return Err(Rejection::Locked);
+        }
+        self.transactions
+            .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
+        self.last_command = self.applied;
+
+        let reply_start = out.len();
+        let result = self.run_command(commands, command, out);
+        let reply = result.map(|()| out.get(reply_start..).unwrap_or_default());
+        if self.awaits_receipts() {
+            self.note_result(command, reply.ok());
+        }
+        if self.observation.is_some() {
+            self.tell_observer(reply);
+        }
+        result
+    }
+
+    /// Runs a command whose state is free. It has either all of its changes and effects, or none.
+    #[inline(always)]
+    fn run_command(
+        &mut self,
+        commands: &mut dyn Commands,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let key = self.key_of_command(command);
+        let undo = self.choose_undo(key);
+        let may_be_too_early = self.kept_fields.is_some() && self.refuses_new_fields();
+        // Such a command is undone after it has succeeded, when its own copy is gone.
+        let state_before = key
+            .filter(|_| may_be_too_early && undo != Undo::ByReplica)
+            .map(|key| self.machine.erased().copy_state(key));
+
+        let position = self.position();
+        let mut cx = position.context(self.history.secret.as_ref());
+        cx.collected.arrival = self.effects.arrival;
+        cx.bugs = self.node_bugs;
+        cx.undo = undo;
+        cx.is_undone_by_caller = self.undoes_failures() && self.state_type.is_atomic(command);
+        // The first framework version accepts replies that decode to another value.
+        let is_checked = self.versions.framework >= 1;
+        let mut result = self.machine.apply_first(commands, &mut cx, is_checked, out);
+        if cx.failure.is_some() {
+            result = result.or(Err(Rejection::Undone));
+        }
+
+        let written_field =
+            self.kept_fields.as_ref().and_then(|kept| self.machine.discard_writes(kept));
+        if let Some(field) = written_field.filter(|_| cx.failure.is_none()) {
+            match key.filter(|_| may_be_too_early) {
+                Some(key) => {
+                    cx.fail(Failure::Anywhere);
+                    result = Err(Rejection::NotYet);
+                    if let Some(mut state) = state_before {
+                        self.machine.erased().replace_state(key, &mut *state);
+                    }
+                    self.refused_field = Some(field);
+                }
+                None => self.note_lost_write(field),
+            }
+        }
+        self.spares.has_failure |= cx.failure.is_some();
+        let based_key = key.filter(|_| undo == Undo::ByReplica);
+        self.finish_command(&mut cx, position, command, based_key);
+        result
+    }
+
+    /// Stores the effects of a command. If the state of `based_key` has a base, it is rebuilt from
+    /// that after a failure, and otherwise the command is recorded for it.
+    #[inline(always)]
+    fn finish_command(
+        &mut self,
+        cx: &mut Cx,
+        position: Position,
+        command: &[u8],
+        based_key: Option<&str>,
+    ) {
+        let is_damaged = cx.failure == Some(Failure::Anywhere);
+        let deletes = cx.collected.deletes;
+        if let Some(key) = based_key.filter(|_| is_damaged) {
+            self.rebuild(key, command);
+        }
+        if cx.collected.is_used || cx.collected.is_new_key {
+            self.end_command(cx);
+        }
+        if self.is_on_disk
+            && let Some(states) = self.machine.as_stored_mut()
+        {
+            states.end_change();
+        }
+        let Some(key) = based_key.filter(|_| !is_damaged && !deletes) else { return };
+        let step = Step {
+            command,
+            position,
+            arrival: self.effects.arrival,
+            secret: self.history.secret.as_ref(),
+            kept_fields: self.kept_fields.as_deref(),
+        };
+        match self.machine.as_stored_mut() {
+            Some(states) => states.add_step(key, step),
+            None => self.spares.follow(step),
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn end_command(&mut self, cx: &mut Cx) {
+        if cx.collected.deletes {
+            self.spares.forget(&cx.collected.key);
+        }
+        self.machine.end_command(cx);
+        self.store_effects(mem::take(&mut cx.collected));
+    }
+
+    pub(super) fn store_effects(&mut self, collected: Collected) {
+        if self.awaits_receipts() {
+            self.history.unconfirmed.add_effects(&collected.items, &self.additions.fields);
+        }
+        self.effects.store(collected, self.state_type.effects.events);
+    }
+
+    /// Returns the position in the log that the commands of the present entry see.
+    #[inline]
+    pub(super) fn position(&self) -> Position {
+        let version = self.versions.program;
+        mutant! { let version = wrong::own_version_used(self, version) }
+        Position {
+            group: self.group,
+            index: self.seen_index(),
+            now: self.now,
+            version,
+            counter: self.counter(),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Tells a reply that is an error from one that is not.
+
+use std::fmt;
+
+use serde::{Serialize, Serializer, ser::Impossible};
+
+/// Returns whether a reply is the `Err` of a `Result`, however its type is written.
+#[inline]
+pub fn is_error<R: Serialize>(reply: &R) -> bool {
+    reply.serialize(OnlyErrors).is_ok()
+}
+
+/// A serializer that accepts the `Err` of a `Result`, and refuses all other values.
+struct OnlyErrors;
+
+macro_rules! refuse {
+    ($($method:ident($($kind:ty),*) -> $accepted:ident),* $(,)?) => {
+        $(fn $method(self, $(_: $kind),*) -> Result<Self::$accepted, fmt::Error> {
+            Err(fmt::Error)
+        })*
+    };
+}
+
+impl Serializer for OnlyErrors {
+    type Ok = ();
+    type Error = fmt::Error;
+    type SerializeSeq = Impossible<(), fmt::Error>;
+    type SerializeTuple = Impossible<(), fmt::Error>;
+    type SerializeTupleStruct = Impossible<(), fmt::Error>;
+    type SerializeTupleVariant = Impossible<(), fmt::Error>;
+    type SerializeMap = Impossible<(), fmt::Error>;
+    type SerializeStruct = Impossible<(), fmt::Error>;
+    type SerializeStructVariant = Impossible<(), fmt::Error>;
+
+    refuse!(
+        serialize_bool(bool) -> Ok,
+        serialize_i8(i8) -> Ok,
+        serialize_i16(i16) -> Ok,
+        serialize_i32(i32) -> Ok,
+        serialize_i64(i64) -> Ok,
+        serialize_u8(u8) -> Ok,
+        serialize_u16(u16) -> Ok,
+        serialize_u32(u32) -> Ok,
+        serialize_u64(u64) -> Ok,
+        serialize_f32(f32) -> Ok,
+        serialize_f64(f64) -> Ok,
+        serialize_char(char) -> Ok,
+        serialize_str(&str) -> Ok,
+        serialize_bytes(&[u8]) -> Ok,
+        serialize_none() -> Ok,
+        serialize_unit() -> Ok,
+        serialize_unit_struct(&'static str) -> Ok,
+        serialize_unit_variant(&'static str, u32, &'static str) -> Ok,
+        serialize_seq(Option<usize>) -> SerializeSeq,
+        serialize_tuple(usize) -> SerializeTuple,
+        serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
+        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> SerializeTupleVariant,
+        serialize_map(Option<usize>) -> SerializeMap,
+        serialize_struct(&'static str, usize) -> SerializeStruct,
+        serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
+    );
+
+    fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), fmt::Error> {
+        Err(fmt::Error)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: &T,
+    ) -> Result<(), fmt::Error> {
+        Err(fmt::Error)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: &T,
+    ) -> Result<(), fmt::Error> {
+        if (name, variant) == ("Result", "Err") { Ok(()) } else { Err(fmt::Error) }
+    }
+}
