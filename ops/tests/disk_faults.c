@@ -1,5 +1,7 @@
 // Preloaded into a node. Its disk is slow, stalled or full, or its clock is wrong, while a file in its directory says so.
+// CLOCK_SHIFT_SECONDS moves its clock to another date.
 #include <errno.h>
+#include <stdlib.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -25,6 +27,10 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     }
     if (result == 0 && clock == CLOCK_REALTIME && access("clock-is-ahead", F_OK) == 0) {
         time->tv_sec += 3600;
+    }
+    const char *shift = clock == CLOCK_REALTIME ? getenv("CLOCK_SHIFT_SECONDS") : NULL;
+    if (result == 0 && shift) {
+        time->tv_sec += atoll(shift);
     }
     errno = error;
     return result;
