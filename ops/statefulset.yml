@@ -57,16 +57,6 @@ spec:
       containers:
         - name: counter
           image: counter # Name your own image here.
-          # A node with an empty volume joins the existing cluster, unless its secret sets `peers`.
-          command:
-            - sh
-            - -ec
-            - |
-              if [ ! -e "$CONSENSUS_DATA/identity.json" ] && ! grep -q ^peers "$CONSENSUS_CONFIG"; then
-                export CONSENSUS_JOIN=counter-1.counter:4801,counter-2.counter:4801,counter-3.counter:4801
-              fi
-              exec counter "$@"
-            - counter
           args: [serve]
           env:
             - name: POD

@@ -55,7 +55,7 @@ def start(pod: str) -> None:
         path.unlink(missing_ok=True)
         path.symlink_to(Path(volumes[mount["name"]]).resolve(strict=True))
     with open(f"{pod}/log", "a") as log:
-        process = launch(pod, CONTAINER["command"] + CONTAINER["args"], stdout=log, stderr=log)
+        process = launch(pod, json.loads(IMAGE["ENTRYPOINT"]) + CONTAINER["args"], stdout=log, stderr=log)
     Path(pod, "pid").write_text(str(process.pid))
 
 

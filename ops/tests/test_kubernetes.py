@@ -61,8 +61,10 @@ class Kubernetes(Case):
         # Two founders with empty volumes found no second cluster.
         kubectl.stop("counter-3")
         self.lose_volumes("counter-1", "counter-2")
-        _, status = request(kubectl.address("counter-1"), "/v1/status", tls=credentials("tls/admin"))
-        self.assertEqual(status["standing"], "waiting")
+        for pod in "counter-1", "counter-2":
+            status, reason = request(kubectl.address(pod), "/readyz", tls=credentials())
+            self.assertEqual((status, "is empty" in reason), (503, True), reason)
+            self.assertEqual(os.listdir(f"data-{pod}"), [])
 
     def lose_volumes(self, *pods):
         for pod in pods:
