@@ -32,9 +32,9 @@ const STATE_NAME: &str = "workflow_run";
 const TIMER_NAME: &str = "wake";
 
 pub(super) const BY_STATUS: Definition =
-    Definition { name: "status", version: 1, is_multi_valued: false };
+    Definition { name: "status", version: 1, is_multi_valued: false, code: 0 };
 pub(super) const BY_VERSION: Definition =
-    Definition { name: "version", version: 1, is_multi_valued: false };
+    Definition { name: "version", version: 1, is_multi_valued: false, code: 0 };
 
 /// The outbox has room for so many messages beyond the backlog at which new runs are refused.
 /// Sleeping runs that wake up need that room.

@@ -84,11 +84,13 @@ impl<'a> Index<'a> {
         let name = self.name();
         let version = self.version;
         let is_multi_valued = self.values_per_state == Count::Any;
+        let code = state::digest(&(tokens::text(self.value) + &tokens::text(&self.function.block)));
         quote! {
             #private::core::index::Definition {
                 name: #name,
                 version: #version,
                 is_multi_valued: #is_multi_valued,
+                code: #code,
             }
         }
     }

@@ -17,8 +17,8 @@ use crate::{
     replicated::scan::check_deleted_prefix,
 };
 
-/// Calls a command or query. Returns exit code 0 with the reply, 1 if the call failed or was not
-/// applied, and 3 if the outcome is unknown.
+/// Calls a command or query. Returns exit code 0 with the reply, 1 if that is an `Err` or the call
+/// has failed, and 3 if the outcome is unknown.
 pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     let addr = &options.target.address()?;
     let group = &options.group;
@@ -54,11 +54,13 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     if status != 200 {
         return Ok(print_error(&body, options.target.output));
     }
+    let Reply { reply }: Reply = typed(&body)?;
     match options.target.output {
         Output::Json => say(&body),
-        Output::Table => print_reply(&typed::<Reply>(&body)?.reply),
+        Output::Table => print_reply(&reply),
     }
-    Ok(ExitCode::SUCCESS)
+    let is_error = reply.as_object().is_some_and(|fields| fields.keys().eq(["Err"]));
+    Ok(if is_error { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Deletes a state. The exit codes are those of [`call`].

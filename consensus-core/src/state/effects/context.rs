@@ -30,8 +30,7 @@ fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Effects. They take place together with the command's changes to the state. So they stay if the
-/// command fails afterwards, unless it is marked `#[command(atomic)]` or is part of a transaction.
+/// Effects. They take place together with the command's changes to the state, or not at all.
 ///
 /// # Panics
 /// * `schedule`, `schedule_every`, `cancel` and `send` panic if the name of the timer or of the

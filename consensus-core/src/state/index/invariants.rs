@@ -89,7 +89,8 @@ mod tests {
         },
     };
 
-    const INDEX: Definition = Definition { name: "price", version: 1, is_multi_valued: false };
+    const INDEX: Definition =
+        Definition { name: "price", version: 1, is_multi_valued: false, code: 0 };
 
     fn add_price(_index: &str, values: &mut Values) {
         values.add(&7_u8);

@@ -42,6 +42,8 @@ pub struct Definition {
     pub version: u32,
     /// Whether one state may have several values.
     pub is_multi_valued: bool,
+    /// A hash of its method. An index on disk is built anew when that changes.
+    pub code: u64,
 }
 
 /// The states of a group whose type has indexes.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Indexes, entries::Entries, tables::Source};
+use super::{Definition, Indexes, entries::Entries, tables::Source};
 use crate::state::{
     rows::{RowTable, Rows, TableId},
     scan::successor,
@@ -54,6 +54,11 @@ pub(super) struct Obsolete {
     next_entry: Bytes,
 }
 
+/// Returns a name that changes with the method, even if its author has not raised its version.
+fn saved_name(index: Definition) -> String {
+    format!("{} {:x}", index.name, index.code)
+}
+
 impl StoredIndexes {
     /// Connects the empty `indexes` of this program with their rows. `form` is that of the program.
     pub(crate) fn open(
@@ -66,7 +71,9 @@ impl StoredIndexes {
         let mut numbers = Vec::new();
         for table in &mut indexes.tables {
             let is_usable = |saved: &mut SavedIndex| {
-                let is_same = saved.name == table.definition.name
+                // Release 0.1.4 has saved the plain name.
+                let is_same = (saved.name == saved_name(table.definition)
+                    || saved.name == table.definition.name)
                     && saved.version == table.definition.version;
                 is_same && saved.is_sound && head.form == form
             };
@@ -92,7 +99,7 @@ impl StoredIndexes {
     pub(crate) fn head(&self) -> IndexHead {
         let saved =
             self.indexes.tables.iter().zip(&self.numbers).map(|(table, number)| SavedIndex {
-                name: table.definition.name.to_owned(),
+                name: saved_name(table.definition),
                 version: table.definition.version,
                 number: *number,
                 unbuilt_from: table.unbuilt_from.clone(),
