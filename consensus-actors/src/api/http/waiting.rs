@@ -39,7 +39,12 @@ const REQUEST_BYTES_MAX: u64 = 4 << 20;
 /// Returns as soon as the node has data, or may found a cluster. It writes no file until then.
 pub(crate) fn wait_for_data(settings: &Settings, surroundings: &Surroundings) -> Result {
     let directory = surroundings.path(&settings.data);
-    let Err(refusal) = founding::check(settings, &directory) else { return Ok(()) };
+    let advice = format!("run `init --data {}` once", directory.display());
+    let check = || founding::check(settings, &directory, &advice);
+    let refusal = match check() {
+        Err(refusal) if refusal.code() == Code::Config => refusal,
+        checked => return checked,
+    };
     let security = Security::open(settings)?;
     let reason = refusal.message();
     actix_rt::System::new().block_on(async {
@@ -53,7 +58,7 @@ pub(crate) fn wait_for_data(settings: &Settings, surroundings: &Surroundings) ->
             listen(address, acceptor, "the node has not started")?;
         }
         tracing::error!(node = %settings.id, "the node waits, because {reason}");
-        while founding::check(settings, &directory).is_err() {
+        while check().is_err() {
             sleep(CHECK_INTERVAL).await;
         }
         Ok(())

@@ -26,9 +26,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// [`Code::Config`] if the directory has other content, and [`Code::Disk`].
 pub(crate) fn mark(directory: &DiskPath) -> Result {
     let shown = directory.display();
-    let failed = |error: io::Error| {
-        Error::new(Code::Disk, format!("cannot use the data directory {shown}: {error}"))
-    };
+    let failed = |error| unusable(directory, &error);
     directory.create_directory().map_err(failed)?;
     let names = directory.list().map_err(failed)?;
     // An interrupted `init` may have left the draft of the mark.
@@ -44,11 +42,12 @@ pub(crate) fn mark(directory: &DiskPath) -> Result {
     replace_file(directory, MARK, text.as_bytes()).map_err(failed)
 }
 
-/// Checks that a node has data, joins a cluster, or may found one.
+/// Checks that a node has data, joins a cluster, or may found one. `how_to_found` is the advice
+/// for a new cluster, since a program with its own `main` has no `init`.
 ///
 /// # Errors
-/// [`Code::Config`] with the three ways to go on.
-pub(crate) fn check(settings: &Settings, directory: &DiskPath) -> Result {
+/// [`Code::Config`] with the three ways to go on, and [`Code::Disk`].
+pub(crate) fn check(settings: &Settings, directory: &DiskPath, how_to_found: &str) -> Result {
     // A journal without an identity has its own error.
     let has_content = [IDENTITY, seed::DIRECTORY, MARK, "journal"]
         .iter()
@@ -56,10 +55,16 @@ pub(crate) fn check(settings: &Settings, directory: &DiskPath) -> Result {
     if has_content || settings.founds_if_empty || !settings.join.is_empty() {
         return Ok(());
     }
+    // A directory that cannot be read, such as that of another user, is not known to be empty.
+    if let Err(error) = directory.list()
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(unusable(directory, &error));
+    }
     let shown = directory.display();
     let message = format!(
         "the data directory {shown} is empty; if the node has had data, mount its volume; to found \
-         a new cluster, run `init --data {shown}` once; to add this node to a cluster, use --join"
+         a new cluster, {how_to_found}; to add this node to a cluster, use --join"
     );
     Err(Error::new(Code::Config, message))
 }
@@ -67,4 +72,9 @@ pub(crate) fn check(settings: &Settings, directory: &DiskPath) -> Result {
 /// Removes the mark of a directory that has got its identity.
 pub(super) fn unmark(directory: &DiskPath) -> io::Result<()> {
     directory.join(MARK).remove_if_present()
+}
+
+fn unusable(directory: &DiskPath, error: &io::Error) -> Error {
+    let message = format!("cannot use the data directory {}: {error}", directory.display());
+    Error::new(Code::Disk, message)
 }

@@ -75,7 +75,7 @@ impl DataDirectory {
             let message = format!("cannot use the data directory {}: {error}", path.display());
             Error::new(Code::Disk, message)
         };
-        founding::check(settings, path)?;
+        founding::check(settings, path, "start once with `NodeBuilder::found_if_empty`")?;
         path.create_directory().map_err(failed)?;
         let lock = path.join("lock").open_or_create().map_err(failed)?;
         if !lock.try_lock(Lock::Exclusive).map_err(failed)? {
