@@ -190,9 +190,11 @@ impl Catalog {
         let groups = self.groups.all();
         let hosted = Vec::from_iter(groups.keys().map(String::as_str));
         let unused = settings.lock().unknown_groups(&hosted).into_iter();
-        unused
-            .map(|(name, origin)| format!("{origin}: this node hosts no group {name:?}"))
-            .collect()
+        let described = unused.map(|(name, origin)| {
+            let meant = crate::base::suggest::did_you_mean(&name, hosted.iter().copied());
+            format!("{origin}: this node hosts no group {name:?}{meant}")
+        });
+        described.collect()
     }
 
     /// Refuses settings whose name is close to that of a hosted group that has none. That group
