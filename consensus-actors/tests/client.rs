@@ -287,4 +287,11 @@ fn builder_refuses_what_cannot_work() {
     let (code, message) = refused(Node::builder().found_if_empty().http("0.0.0.0:0"));
     assert_eq!(code, Code::NotLoopback);
     assert!(message.contains("no TLS yet"), "{message}");
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let (code, message) = refused(Node::builder().data(empty.path()));
+    assert_eq!(code, Code::Config);
+    assert!(
+        message.contains("mount its volume") && message.contains("found_if_empty"),
+        "{message}"
+    );
 }

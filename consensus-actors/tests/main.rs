@@ -31,3 +31,4 @@ mod surroundings;
 mod transactions;
 mod ui;
 mod unstorable_values;
+mod wide_numbers;

@@ -34,6 +34,26 @@ fn mistakes_are_explained() {
     assert!(differences.is_empty(), "{differences}UPDATE_GOLDENFILES=1 rewrites the files");
 }
 
+// Goal: a program whose arithmetic wraps does not serve, and says what to add to its manifest.
+// Method: compile a program without overflow checks, against libraries that have them.
+#[test]
+fn a_program_without_overflow_checks_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = directory.path().join("unchecked");
+    let compiled = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+        .arg(Path::new(PACKAGE).join("tests/programs/unchecked.rs"))
+        .args(["--edition=2024", "-Coverflow-checks=off", "-o"])
+        .arg(&program)
+        .args(library_arguments())
+        .env("CARGO_CRATE_NAME", "unchecked")
+        .output()
+        .unwrap();
+    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    let done = Command::new(program).current_dir(directory.path()).output().unwrap();
+    let said = String::from_utf8(done.stdout).unwrap();
+    assert!(said.ends_with("[profile.release]\noverflow-checks = true\n"), "{said}");
+}
+
 /// Compiles a case. Returns both the expected and the actual errors if they differ.
 fn find_difference(case: &Path, libraries: &[String]) -> Option<String> {
     let output = tempfile::tempdir().unwrap();

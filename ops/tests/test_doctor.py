@@ -114,6 +114,7 @@ class Doctor(Case):
         }
         for number, (flags, reason) in enumerate(refused.items()):
             settings = ["--cluster=test", "--id=1", f"--data={number}", peers, *flags.split()]
+            run(EXAMPLES / "pages", "init", f"--data={number}")
             for verb in ["config", "check"], ["serve"]:
                 self.assertIn(reason, run(EXAMPLES / "pages", *verb, *settings, code=2))
 

@@ -43,6 +43,7 @@ class Zab(Case):
     def test_what_the_protocol_lacks_is_refused_at_start(self):
         for setting in self.refused_settings:
             node = self.node(1, "bank", protocol=self.protocol, **setting)
+            node.init()
             self.assertRegex(run(*node.command(), code=None), f"{self.protocol} .*use raft")
 
     def test_joining(self):

@@ -227,6 +227,7 @@ class Listener(Case):
     def test_the_public_cannot_use_up_the_connections_of_operators(self) -> None:
         port = next(PORTS)
         (node,) = self.cluster(1, program="counter", public_http=f"127.0.0.1:{port}")
+        node.init()
         # Each listener gets a quarter of the open files.
         launch(self, "node", ["prlimit", "--nofile=256", *node.command(), "--http-workers=1"])
         node.await_ready()
@@ -242,8 +243,9 @@ class Listener(Case):
 class Embedded(Case):
     def test_an_axum_program_keeps_its_state_and_logs_for_its_node(self) -> None:
         address = f"127.0.0.1:{next(PORTS)}"
-        for count in 1, 2:
-            process = launch(self, "axum", [EXAMPLES / "embedded"], ADDRESS=address)
+        self.assertIn("is empty", run(EXAMPLES / "embedded", env={"ADDRESS": address}, code=1))
+        for count, options in (1, ["--new-cluster"]), (2, []):
+            process = launch(self, "axum", [EXAMPLES / "embedded", *options], ADDRESS=address)
             eventually(lambda: request(address, "/"))
             self.assertEqual(request(address, "/visits", method="POST"), (200, f"{count}\n"))
             process.terminate()

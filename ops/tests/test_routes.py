@@ -25,6 +25,7 @@ class Routes(Case):
 
     def test_a_route_is_added_late_and_ends_with_the_node(self):
         (node,) = self.cluster(1)
+        node.init()
         refused = {"/v1/mine": "framework's", "/{name}": "framework's", "/who": 'with "/who"', "/open": "two routes for POST"}
         for path, reason in [*refused.items(), ("/a/{b", "invalid"), ("a", "invalid")]:
             self.assertIn(reason, run(*node.command(), env={"ROUTE": path}, code=2))

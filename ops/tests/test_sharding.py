@@ -218,6 +218,7 @@ class Pages(Sharded):
             ("pages", {"priority": 1}, "chooses its leaders"),
         ]:
             node = self.cluster(4, program=program, sharding="hash", **settings)[0]
+            node.init()
             self.assertIn(reason, run(*node.command(), code=2))
         [first] = self.found(1)
         self.put(ACCOUNTS)

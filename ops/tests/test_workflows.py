@@ -142,6 +142,7 @@ class Workflows(BrowserCase):
     def test_blocking_code_stops_only_its_run(self):
         node = self.node(1)
         node.env["SHIPMENTS"] = "forgetful"
+        node.init()
         self.assertIn("call `node.workflow", run(*node.command(), env=node.env, code=2))
         node.env["SHIPMENTS"] = "first"
         start([node])

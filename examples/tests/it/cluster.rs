@@ -479,7 +479,8 @@ impl Cluster {
     }
 }
 
-/// Returns the command for a node with these flags. `changed` replaces some of them.
+/// Returns the command for a node with these flags. `changed` replaces some of them. A new data
+/// directory gets its `init` at once.
 pub(crate) fn serve(flags: Vec<(&'static str, String)>, changed: &[(&str, &str)]) -> Command {
     serve_by(counter_command(), flags, changed)
 }

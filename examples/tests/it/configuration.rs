@@ -135,6 +135,24 @@ fn one_file_starts_three_nodes() {
     }
 }
 
+// Goal: a node does not serve a group with defaults because its section is misspelled. A section
+// for a quite different group stops nothing, and `doctor` reports it.
+#[test]
+fn a_misspelled_group_stops_the_start() {
+    let http = free_address();
+    let node = format!("id = 1\ncluster = \"a\"\ndata = \"data\"\nhttp = \"{http}\"\n");
+    let dir = ConfigDir::new(&format!("{node}[group.hist]\ndeadline = \"4s\"\n"));
+    dir.prints(&["init", "--data", "data"]);
+    let done = dir.run(&["serve"]);
+    let refusal = "consensus.toml:6: this node hosts no group \"hist\"; did you mean \"hits\"?";
+    assert_eq!((done.code, done.err.contains(refusal)), (Some(2), true), "{done:?}");
+
+    dir.write(&format!("{node}[group.orders]\ndeadline = \"4s\"\n"));
+    let _node = dir.start(&["serve", "--end-with-stdin"], http, "node");
+    let done = dir.run(&["doctor"]);
+    assert!(done.out.contains("consensus.toml:6: this node hosts no group \"orders\""), "{done:?}");
+}
+
 // Goal: `config show --origin` shows the source and position of each value.
 // Method: a value from each source, in the formats for people and for programs.
 #[test]
@@ -332,6 +350,7 @@ fn counter_without_arguments_reads_the_file() {
     let dir = ConfigDir::new(&format!(
         "http = \"{http}\"\ndata = \"kept\"\nlog = \"consensus_actors=warn\"\n"
     ));
+    dir.prints(&["init", "--data", "kept"]);
     let process = dir.start(&[], http, "alone");
     assert_eq!(dir.prints(&["call", "hits", "add", "by=3"]), "3\n");
     assert!(dir.path().join("kept/identity.json").exists());

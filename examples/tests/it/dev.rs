@@ -366,8 +366,8 @@ fn dev_refuses_bad_settings_once() {
 }
 
 // Goal: `counter` without arguments needs no configuration. It serves, and keeps its data.
-// Method: run it in an empty directory, call it from the command line without an address, kill it,
-// and run it again.
+// Method: run it after `init`, call it from the command line without an address, kill it, and run
+// it again.
 #[test]
 fn counter_without_arguments_runs_a_node() {
     let _ports = default_ports();
@@ -378,6 +378,7 @@ fn counter_without_arguments_runs_a_node() {
         assert_eq!(done.code, Some(0), "{arguments:?}: {done:?}");
         done.out
     };
+    call(&["init", "--data", "data/counter"]);
     for total in 1..=3 {
         let mut process = Process::start(&mut command_in(dir.path()), dir.path(), "alone");
         eventually("the node is ready", TIME_LIMIT, || {

@@ -14,6 +14,7 @@ mod connections;
 mod contract;
 #[path = "../../counter.rs"]
 mod counter_example;
+mod data_directory;
 mod decisions;
 mod dev;
 mod ending;

@@ -33,8 +33,9 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 
 /// Checks that node 1 refuses to start with these changed flags, and that its data stays unchanged.
 fn refused(cluster: &Cluster, changed: &[(&str, &str)]) -> CommandOutput {
+    let mut command = serve(cluster.flags(1), changed);
     let before = contents(cluster.dir());
-    let done = run(&mut serve(cluster.flags(1), changed));
+    let done = run(&mut command);
     assert!(matches!(done.code, Some(1 | 2)), "{changed:?}: {done:?}");
     assert!(done.err.starts_with("error: "), "{changed:?}: {done:?}");
     assert_eq!(done.out, "", "{changed:?}: {done:?}");
