@@ -56,8 +56,8 @@ settings! {
     /// The initial nodes of the cluster, including this node, with the addresses of their peer
     /// ports, on which the nodes talk to each other. You may omit this setting after the first
     /// start. To change the members later, use `add`, `remove` and `replace`. A node with neither
-    /// `peers` nor `join` creates a single-node cluster. Lists from several sources are not merged:
-    /// the source with the highest precedence wins.
+    /// `peers` nor `join` is the only initial node. Each initial node needs `init` once. Lists from
+    /// several sources are not merged: the source with the highest precedence wins.
     PEERS: Peers = Key::node("peers").chosen_by_dev(USE_NODES)
         => Differ::No("Initial nodes that list different ids refuse each other."),
         Change::Guarded("Addresses may change. With other ids, the node refuses to start.");

@@ -108,6 +108,8 @@ pub enum Code {
     /// CX170: The node is stopping. Call another node.
     Stopping,
     /// CX171: The node has just started and does not host the group or route yet. Retry shortly.
+    /// If the message says that the data directory is empty, mount its volume, or run `init` for a
+    /// new cluster.
     Starting,
     /// CX172: The node is not an active member of its cluster. Call another node, and run `doctor`
     /// on this one.
@@ -138,8 +140,9 @@ pub enum Code {
     /// CX404: The node cannot listen on an address. Choose a free port on an address of this
     /// machine.
     AddressInUse,
-    /// CX405: The configuration is invalid. Correct the setting or file that the message names.
-    /// `config check` validates settings without starting a node.
+    /// CX405: The configuration is invalid, or the program is built without overflow checks. Correct
+    /// the setting or file that the message names. `config check` validates settings without
+    /// starting a node.
     Config,
     /// CX406: The journal (the node's write-ahead log) is damaged or missing. Check that its disk
     /// is mounted. If the data is lost, replace the node.
