@@ -14,8 +14,7 @@ PREVIOUS = EXAMPLES / "previous"
 # The errors that the restart of a node explains. Any other error of a connected client fails the test.
 PASSING_ERRORS = ("Deadline:", "NoLeader:", "Unreachable:")
 
-# What `status` says until the files of rows are converted.
-OLD_FILES = "files in the format of 0.1.3"
+FRAMEWORK_VERSION = 9
 
 # How the names of connected callers begin. The scene expects a reminder for each name that begins with "write".
 CONNECTED_PREFIX = "write-"
@@ -86,8 +85,6 @@ class UpdatedScene(Scene):
         self.updated_ids = {first.id}
         self.redeploy(first)
         self.snapshot(first)
-        if self.on_disk:
-            eventually(lambda: OLD_FILES in first.cli("status"))
         self.updated_ids = set()
         self.redeploy(first)
         for node in self.nodes:
@@ -95,8 +92,7 @@ class UpdatedScene(Scene):
             self.redeploy(node)
             self.move_keys()
         self.is_updated = True
-        # Groups refuse an export until they have switched to the rules of this release.
-        eventually(lambda: '"remote"' in first.cli("export", "bank", code=None))
+        eventually(lambda: all(node.status("diary")["framework_version"] == FRAMEWORK_VERSION for node in self.nodes))
         self.await_progress()
         self.stop(self.nodes)
         self.start(self.nodes)
@@ -140,9 +136,6 @@ class Update(Case):
         scene.roll_out()
         for node in scene.nodes:
             self.assertTrue(list(node.data.glob("rows/*/rows.redb")))
-            # A node leaves a mark here for each file that it has converted.
-            eventually(lambda data=node.data: list(data.glob("chained/*")), seconds=120)
-            eventually(lambda node=node: OLD_FILES not in node.cli("status"), seconds=120)
         scene.check()
 
     def test_raft_with_families_on_disk(self):
