@@ -42,6 +42,8 @@ spec:
       labels: { app: counter }
     spec:
       enableServiceLinks: false
+      # A node saves snapshots after SIGTERM, for up to ten minutes if its states are large.
+      terminationGracePeriodSeconds: 630
       # This and the container's context meet the Pod Security level `restricted`.
       securityContext:
         runAsNonRoot: true

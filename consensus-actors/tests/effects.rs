@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use crate::ports::free_address;
 
 mod atomic;
+mod failures;
 mod leaderless;
 mod splits;
 

@@ -12,6 +12,7 @@ mod eventual;
 mod families;
 mod features;
 mod indexes;
+mod integer_keys;
 mod leadership;
 mod macros;
 mod manual;
@@ -21,6 +22,7 @@ mod once;
 mod ports;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod random_numbers;
 mod releases;
 mod remote;
 mod sagas;

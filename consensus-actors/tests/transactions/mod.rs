@@ -6,3 +6,4 @@ mod idempotency;
 mod isolation;
 mod outcomes;
 mod participants;
+mod time;

@@ -4,6 +4,7 @@ mod bank;
 // The modules named `*_example` run the tests inside the examples that also run as programs here.
 #[path = "../../bank.rs"]
 mod bank_example;
+mod builds;
 mod cart;
 #[path = "../../cart.rs"]
 mod cart_example;
@@ -17,6 +18,7 @@ mod counter_example;
 mod data_directory;
 mod decisions;
 mod dev;
+mod divergence;
 mod ending;
 mod failover;
 mod http;

@@ -2,7 +2,7 @@
 
 use std::env;
 
-use consensus_actors::{Node, Replicated};
+use consensus_actors::{Node, NodeBuilder, Replicated};
 
 use crate::cluster::NODE;
 
@@ -24,7 +24,12 @@ impl Flags {
 
     /// Runs this process as a node that hosts the group `hits`.
     pub(crate) fn serve<S: Replicated>(&self) {
-        let mut builder = Node::builder()
+        self.serve_from::<S>(Node::builder());
+    }
+
+    /// Does the same with a builder that has further settings.
+    pub(crate) fn serve_from<S: Replicated>(&self, builder: NodeBuilder) {
+        let mut builder = builder
             .found_if_empty()
             .id(self.get("--id").parse().expect("an id is a number"))
             .http(self.get("--http"))

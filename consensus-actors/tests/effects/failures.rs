@@ -1,0 +1,95 @@
+//! Commands and timers that fail, in states that have no mark or option for it.
+
+use std::collections::BTreeMap;
+
+use consensus_actors::{Code, Storage, prelude::*};
+use serde_json::Value;
+
+use super::soon;
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String)]
+struct Book {
+    cents: BTreeMap<u32, u64>,
+}
+
+#[replicated]
+impl Book {
+    #[command]
+    fn open(&mut self, accounts: u32) {
+        self.cents.extend((0..accounts).map(|account| (account, 100)));
+    }
+
+    /// Pays before it checks. An unknown payer makes it panic.
+    #[command(tx)]
+    fn transfer(&mut self, from: u32, to: u32, cents: u64) -> Result<(), String> {
+        *self.cents.entry(to).or_default() += cents;
+        let left = self.cents[&from].checked_sub(cents).ok_or("not covered")?;
+        self.cents.insert(from, left);
+        Ok(())
+    }
+
+    #[command]
+    fn order(&mut self, cents: u64, cx: &mut Cx<Self>) {
+        cx.schedule("order", cx.time(), book::Transfer { from: 0, to: 1, cents });
+    }
+
+    #[query]
+    fn first_two(&self) -> (u64, u64) {
+        (self.cents[&0], self.cents[&1])
+    }
+}
+
+// Goal: a failure leaves no change, and loses no earlier one, whichever way the replica undoes it.
+// Method: a small state is copied, a large one gets a spare, and one on disk is rebuilt from its
+// row. A transaction in between changes the state past the spare.
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_commands_are_undone_in_states_of_any_size() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::builder().found_if_empty().data(data.path()).start().unwrap();
+    for (name, storage) in [("memory", Storage::Memory), ("disk", Storage::Disk)] {
+        let books = node.family::<Book>(name).storage(storage).await.unwrap();
+        for accounts in [2, 5_000] {
+            let book = books.at(accounts.to_string());
+            book.open(accounts).await.unwrap();
+            for round in 1..=20 {
+                book.transfer(0, 1, 1).await.unwrap().unwrap();
+                book.transfer(0, 1, 1_000).await.unwrap().unwrap_err();
+                book.transfer(0, 1, 1).await.unwrap().unwrap();
+                let panic = book.transfer(u32::MAX, 1, 7).await.unwrap_err();
+                assert_eq!(panic.code(), Code::Panicked);
+                books.transaction().call(book.transfer(0, 1, 1)).commit().await.unwrap();
+                assert_eq!(book.first_two().await.unwrap(), (100 - 3 * round, 100 + 3 * round));
+            }
+        }
+    }
+}
+
+// Goal: a timer whose command returns an `Err` becomes a dead letter, which can be retried.
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_timer_becomes_a_dead_letter() {
+    let data = tempfile::tempdir().unwrap();
+    let builder = Node::builder().found_if_empty().data(data.path());
+    let node = builder.http("127.0.0.1:0").start().unwrap();
+    let book = node.family::<Book>("books").await.unwrap().at("ada");
+    book.open(2).await.unwrap();
+    book.order(150).await.unwrap();
+
+    let url = format!("http://{}/v1/groups/books/dead-letters", node.http().unwrap());
+    let letter = soon(async {
+        loop {
+            let page: Value = ureq::get(&url).call().unwrap().body_mut().read_json().unwrap();
+            if let Some(letter) = page["items"].get(0) {
+                return letter.to_string();
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    assert!(letter.contains("not covered"), "{letter}");
+    assert_eq!(book.first_two().await.unwrap(), (100, 100));
+
+    book.transfer(1, 0, 50).await.unwrap().unwrap();
+    ureq::post(format!("{url}/all/retry")).send_empty().unwrap();
+    assert_eq!(book.first_two().await.unwrap(), (0, 200));
+}
