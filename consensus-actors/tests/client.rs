@@ -106,8 +106,8 @@ async fn address_takes_messages() {
 async fn panicking_command_returns_an_error() {
     let (node, hits, _data) = single().await;
     let error = hits.fail().await.expect_err("the command panics");
-    assert_eq!((error.code(), error.outcome()), (Code::Panicked, Outcome::Applied));
-    assert_eq!(hits.add(1).await.expect("the node lives"), 1_001);
+    assert_eq!((error.code(), error.outcome()), (Code::Panicked, Outcome::NotApplied));
+    assert_eq!(hits.add(1).await.expect("the node lives"), 1);
     node.stop();
 }
 

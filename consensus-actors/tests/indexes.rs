@@ -106,9 +106,9 @@ async fn lookups_follow_the_states() {
     assert_eq!(long.unwrap_err().code(), Code::TooLarge);
 
     tickets.at("c").delete().await.unwrap();
-    // A command that panics keeps its changes.
+    // A command that panics leaves its entries where they were.
     tickets.at("b").vote(669).await.unwrap_err();
-    assert_eq!(keys(tickets.by_votes()).await, "d a b");
+    assert_eq!(keys(tickets.by_votes()).await, "b d a");
 }
 
 // Goal: a panic of an index method refuses the lookups in that index, until the state is mended.

@@ -143,6 +143,8 @@ struct Watched {
 
 impl Clone for Watched {
     fn clone(&self) -> Self {
+        // A state that is quick to copy would be copied for each command.
+        std::thread::sleep(std::time::Duration::from_millis(6));
         COPIED_ON.lock().unwrap().push(std::thread::current().id());
         Self { value: self.value }
     }
@@ -157,10 +159,9 @@ impl Watched {
     }
 }
 
-// Goal: with a standby copy, the serving thread copies the state only when it starts and when it
-// restores a snapshot, and the snapshots
-// have the right state. Method: a node with a disk takes many snapshots, and restarts from the
-// last.
+// Goal: with a standby copy, the serving thread copies the state only when it starts, when it
+// restores a snapshot, and for its spare. The snapshots have the right state.
+// Method: a node with a disk takes many snapshots, and restarts from the last.
 #[tokio::test]
 async fn snapshots_come_from_the_standby_copy() {
     let data = tempfile::tempdir().unwrap();
@@ -178,6 +179,6 @@ async fn snapshots_come_from_the_standby_copy() {
         node.stop();
         let copied_on = COPIED_ON.lock().unwrap();
         let on_serving = copied_on.iter().filter(|thread| **thread == serving).count();
-        assert!(on_serving <= 2 && copied_on.len() > on_serving + 2, "{copied_on:?}");
+        assert!(on_serving <= 3 && copied_on.len() > on_serving + 2, "{copied_on:?}");
     }
 }

@@ -111,30 +111,38 @@ impl Replicated for Later {
     const NAME: &'static str = "total";
 }
 
-/// A release without the command `add` of the others.
+/// A release that cannot decode some arguments of `add`, which its schema does not show.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Renamed {
+struct Picky {
     total: u64,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum RenamedCommand {
-    Increase { by: u64 },
+enum PickyCommand {
+    Add {
+        #[serde(deserialize_with = "below_five")]
+        by: u64,
+    },
 }
 
-impl StateMachine for Renamed {
-    type Command = RenamedCommand;
+fn below_five<'de, D: serde::Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    let by = u64::deserialize(input)?;
+    if by < 5 { Ok(by) } else { Err(serde::de::Error::custom("too much")) }
+}
+
+impl StateMachine for Picky {
+    type Command = PickyCommand;
     type Reply = u64;
     type Query = Get;
     type Answer = u64;
 
     const INTERFACE: Interface = Interface {
-        commands: &[Operation { name: "increase", arguments: &[BY], doc: "" }],
+        commands: &[Operation { name: "add", arguments: &[BY], doc: "" }],
         queries: &[Operation { name: "Get", arguments: &[], doc: "" }],
     };
 
-    fn apply(&mut self, _: &mut Cx, RenamedCommand::Increase { by }: RenamedCommand) -> u64 {
+    fn apply(&mut self, _: &mut Cx, PickyCommand::Add { by }: PickyCommand) -> u64 {
         self.total += by;
         self.total
     }
@@ -144,7 +152,7 @@ impl StateMachine for Renamed {
     }
 }
 
-impl Replicated for Renamed {
+impl Replicated for Picky {
     type Client = Client<Self>;
     const NAME: &'static str = "total";
 }
@@ -224,7 +232,7 @@ fn group_is_raised_once_all_members_know_the_version() {
         });
         let refused = refused.await;
         assert_eq!(refused.outcome(), Outcome::NotApplied);
-        assert!(refused.message().contains("multiply"), "{refused}");
+        assert!(refused.message().contains("version 2"), "{refused}");
         node.stop();
 
         let node = start(directory.path());
@@ -248,9 +256,9 @@ fn group_skips_an_unreadable_entry() {
         let start =
             || Node::builder().found_if_empty().data(directory.path()).http("127.0.0.1:0").start();
         let node = start().expect("the node starts");
-        let renamed = node.host::<Renamed>("total").await.expect("it is hosted");
+        let picky = node.host::<Picky>("total").await.expect("it is hosted");
         let stopped = until(async || {
-            let call = renamed.apply(&RenamedCommand::Increase { by: 1 }).deadline("500ms");
+            let call = picky.apply(&PickyCommand::Add { by: 1 }).deadline("500ms");
             call.await.err().filter(|error| error.code() == Code::GroupStopped)
         });
         let stopped = stopped.await.to_string();
@@ -264,12 +272,12 @@ fn group_skips_an_unreadable_entry() {
         };
         assert!(pass_over(index + 1).await.expect("it ends").is_err(), "it has not stopped there");
         pass_over(index).await.expect("it ends").expect("the group passes over the entry");
-        assert_eq!(renamed.apply(&RenamedCommand::Increase { by: 1 }).await, Ok(1));
+        assert_eq!(picky.apply(&PickyCommand::Add { by: 1 }).await, Ok(1));
         node.stop();
 
         let node = start().expect("the node starts");
-        let renamed = node.host::<Renamed>("total").await.expect("it is hosted");
-        assert_eq!(renamed.answer(&Get::Get).await, Ok(1));
+        let picky = node.host::<Picky>("total").await.expect("it is hosted");
+        assert_eq!(picky.answer(&Get::Get).await, Ok(1));
         node.stop();
     });
 }

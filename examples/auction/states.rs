@@ -80,7 +80,7 @@ impl Auction {
     }
 
     /// Takes a higher bid, and refunds the previous one.
-    #[command(tx, atomic, program_only)]
+    #[command(tx, program_only)]
     fn place(&mut self, bid: Bid, cx: &mut Cx<Self>) -> Result<(), Refused> {
         if !self.is_open {
             return Err(Refused::NotOpen);

@@ -17,7 +17,7 @@ use crate::{
         table::{
             ADVERTISE, CLUSTER, DATA, DEADLINE, DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT,
             HTTP, ID, JOIN, KEYS, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, PUBLIC_HTTP,
-            PUBLIC_TLS_DIR, SHUTDOWN_GRACE, THREADS, TLS_DIR, TLS_MODE,
+            PUBLIC_TLS_DIR, REPLAY_FROM, SHUTDOWN_GRACE, THREADS, TLS_DIR, TLS_MODE,
         },
     },
     node::{Node, lifecycle::launch},
@@ -285,6 +285,13 @@ impl NodeBuilder {
     #[must_use]
     pub fn shutdown_grace(self, grace: Duration) -> Self {
         self.set(&SHUTDOWN_GRACE, grace)
+    }
+
+    /// Lets the node run the commands of an earlier program again, which the error of the node
+    /// names by its SHA-256. Use it only if that program is lost, and no node has the state.
+    #[must_use]
+    pub fn replay_from(self, sha256: impl Into<String>) -> Self {
+        self.set(&REPLAY_FROM, sha256.into())
     }
 
     /// Lets the node found a new cluster if its data directory is empty, as the subcommand `init`

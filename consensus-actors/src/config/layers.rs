@@ -350,8 +350,14 @@ impl Layers {
         self.unknown_groups(hosted).into_iter().find_map(|(name, origin)| {
             // A variable has the name in capitals.
             let typed = to_variable_case(&name);
-            let is_close =
-                |group: &&&str| nearest(&typed, once(&*to_variable_case(group))).is_some();
+            // A name such as `orders_v2` is rather that of the next release's group.
+            let is_numbered = typed.ends_with(|last: char| last.is_ascii_digit());
+            let is_close = |group: &&&str| {
+                let hosted = to_variable_case(group);
+                let stem = hosted.trim_end_matches(|last: char| last.is_ascii_digit());
+                let is_sibling = is_numbered && typed.starts_with(stem);
+                !is_sibling && nearest(&typed, once(&*hosted)).is_some()
+            };
             let meant = candidates.iter().find(is_close)?;
             Some((name, origin, (*meant).to_owned()))
         })

@@ -244,11 +244,11 @@ impl Settings {
 
     /// Returns the other builds whose commands this node runs again.
     pub(crate) fn replayed_builds(&self) -> Replayed {
-        match self.find(&super::table::REPLAY_FROM).and_then(|build| build.parse().ok()) {
-            _ if self.is_dev() => Replayed::All,
-            Some(build) => Replayed::From(build),
-            None => Replayed::None,
+        if self.is_dev() {
+            return Replayed::All;
         }
+        let named = self.find(&super::table::REPLAY_FROM).unwrap_or_default();
+        Replayed::From(named.split(',').filter_map(|build| build.trim().parse().ok()).collect())
     }
 
     /// Returns the settings of a group.

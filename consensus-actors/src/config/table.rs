@@ -357,10 +357,10 @@ settings! {
     SHUTDOWN_GRACE: Duration = Key::node("shutdown_grace").default("5s")
         => Differ::Yes, Change::Yes;
 
-    /// The SHA-256 of an earlier program whose commands this node may run again. Set it only if that
-    /// program is lost and no node has the state. If a command has changed since, the result differs
-    /// from what its callers were told.
-    REPLAY_FROM: String = Key::node("replay_from").check(build)
+    /// The SHA-256 of an earlier program whose commands this node may run again, or several with
+    /// commas. Set it only if that program is lost and no node has the state. If a command has
+    /// changed since, the result differs from what its callers were told.
+    REPLAY_FROM: String = Key::node("replay_from").check(builds)
         => Differ::Yes, Change::Yes;
 
     /// How many bytes of commands a leader batches into one message to a follower, up to 1MiB.
@@ -574,8 +574,9 @@ fn clock_slew(value: &Value) -> Result<(), String> {
     }
 }
 
-fn build(value: &Value) -> Result<(), String> {
-    value.to_string().parse::<consensus_core::internal::Build>().map(drop).map_err(str::to_owned)
+fn builds(value: &Value) -> Result<(), String> {
+    let check = |build: &str| build.trim().parse::<consensus_core::internal::Build>().map(drop);
+    value.to_string().split(',').try_for_each(check).map_err(str::to_owned)
 }
 
 fn log_filter(value: &Value) -> Result<(), String> {

@@ -60,7 +60,7 @@ pub(crate) struct GroupStatus {
     /// Set while this node has a replica on disk.
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
     /// Whether that replica is still trying a new `upcast` on its states, or rebuilds its indexes
-    /// because of a new version.
+    /// because of a new release.
     pub(crate) is_checking_upcast: AtomicBool,
     /// Whether that replica hangs, and so cannot report that it has stopped.
     pub(crate) is_hanging: AtomicBool,

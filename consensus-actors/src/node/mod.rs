@@ -254,14 +254,16 @@ impl Node {
     /// flight, and writes what is queued for the disk. It then saves snapshots and waits for its
     /// threads, which can take longer.
     pub async fn shutdown(&self) {
-        tracing::info!(node = %self.shared.id, "stopping");
+        if self.shared.stop_switch.is_unused() {
+            tracing::info!(node = %self.shared.id, "stopping");
+        }
         self.shared.stop_switch.stop_gracefully(&self.shared.settings).await;
         self.stop();
     }
 
     /// Stops the node's actors at once and waits until they have ended. Everything that was
     /// answered is already durable. Callers that still wait get an error, which says that the node
-    /// stops.
+    /// stops. To another build of the program this looks like a crash, so prefer [`Self::shutdown`].
     pub fn stop(&self) {
         self.shared.stop_switch.stop_at_once();
         // The nodes of a cluster in memory share a thread, which that cluster ends.

@@ -18,7 +18,7 @@ struct Show {
 
 #[replicated]
 impl Show {
-    #[command(atomic)]
+    #[command]
     fn book(&mut self, seats: Vec<u32>, cx: &mut Cx<Self>) -> Result<(), String> {
         for seat in seats {
             if self.seats.contains(&seat) {

@@ -110,9 +110,9 @@ async fn renamed(node: &Node) -> Result<Release> {
     node.host::<RenamedHits>("hits").await.map(Release::Renamed)
 }
 
-// Goal: the new release meets a snapshot of the old one, although the log is short.
+// Goal: a release that cannot read the state of the old one is found, although the log is short.
 #[simulate(service = first, update_to = renamed, nodes = 1, faults(none), no_shrink)]
-#[should_panic = "missing field `total`"]
+#[should_panic = "field `count` of `Hits` is gone"]
 async fn unreadable_snapshot_fails(sim: ServiceSim<Release>) {
     sim.run_for("1s").await;
     sim.settle().await;

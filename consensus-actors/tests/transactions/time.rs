@@ -8,12 +8,18 @@ struct Statement {
     booked_at: WallTime,
 }
 
+fn time_after(cx: &Cx, key: WallTime) -> WallTime {
+    assert!(cx.time() >= key, "the time of a state never goes back");
+    cx.time()
+}
+
 #[replicated]
 impl Statement {
     #[command(tx)]
     fn book(&mut self, cx: &mut Cx) -> WallTime {
-        assert!(cx.time() >= self.booked_at, "the time of a state never goes back");
-        self.booked_at = cx.time();
+        // The macro must not take `cx, key` for `cx.key()`, which reads no time.
+        let key = self.booked_at;
+        self.booked_at = time_after(cx, key);
         self.booked_at
     }
 

@@ -137,7 +137,7 @@ impl Config {
     /// Gives a new or restored replica its indexes, and what a simulation has configured.
     pub(super) fn prepare(&self, replica: &mut AnyReplica) {
         replica.build_indexes();
-        replica.set_builds(self.builds);
+        replica.set_builds(self.builds.clone());
         replica.node_bugs = self.node_bugs();
         replica.observation = self.observer.map(Observation::new);
     }

@@ -56,9 +56,14 @@ impl<C, R> Server<C, R> {
         self.unsent.admins.push((ticket, Admin::Transfer { to }));
     }
 
-    pub(super) fn on_resign(&mut self, out: &mut Effects<C, R>) {
+    pub(super) fn on_resign(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if !self.has_replica() {
             return out.push(Effect::Note(Event::Resigned(true)));
+        }
+        if let Some(successor) = self.choose_successor(now) {
+            self.transfer(Some(successor));
+            // The resignation joins a transfer that is under way.
+            self.flush_to_protocol(out);
         }
         let ticket = self.tickets.issue(Requester::Shutdown, None);
         out.push(Effect::Protocol(ProtocolInput::Resign(ticket)));

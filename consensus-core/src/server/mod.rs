@@ -240,7 +240,7 @@ impl<C, R> Server<C, R> {
             Input::Replace(new) => self.on_replace(now, new, out),
             Input::Leave => self.on_leave(out),
             Input::Close => self.on_close(),
-            Input::Resign => self.on_resign(out),
+            Input::Resign => self.on_resign(now, out),
         }
     }
 

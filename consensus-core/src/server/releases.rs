@@ -38,7 +38,7 @@ impl MemberReleases {
     pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
         let own_release = Release::of_type(replica.state_type(), replica.program())
             .with_key_lifetime(config.key_lifetime)
-            .with_build(config.builds.map(|builds| builds.own))
+            .with_build(config.builds.as_ref().map(|builds| builds.own), replica.state_type())
             .with_framework(config.framework_version);
         let known = Releases::new(own_release, config.version_max)
             .tolerating(config.faulty_max.unwrap_or(0));

@@ -72,17 +72,25 @@ pub enum StopReason {
     #[error(
         "another build of the program has run its commands, and this one might give other results. \
          The node fetches the state from a peer that has it. If there is none, start the program \
-         with the SHA-256 {0} once, and stop it with SIGTERM. If that program is lost, start this \
-         one with `--replay-from {0}`"
+         with the SHA-256 {0} once, wait until it is ready, and stop it with SIGTERM. If that \
+         program is lost, start this one with `--replay-from {0}`, or with that hash in the \
+         variable CONSENSUS_REPLAY_FROM"
     )]
     OtherBuild(Build),
     /// This build has run commands with other results than their callers were given.
     #[error(
         "this build has run earlier commands with other results than the build that answered their \
-         callers: {0}. Go back to the previous release, which loses nothing. Then raise the \
-         version of the state, and make the change depend on `cx.version()`"
+         callers: {what}. Start that build{} on this node, which loses nothing. It is usually the \
+         previous release. To change what a command does, raise the version of the state, and \
+         make the change depend on `cx.version()`",
+        by.map(|build| format!(", with the SHA-256 {build},")).unwrap_or_default()
     )]
-    OtherResults(String),
+    OtherResults {
+        /// What differs.
+        what: String,
+        /// The build that has answered.
+        by: Option<Build>,
+    },
     /// This program would lose or misread the group's data.
     #[error(
         "this release is not safe for the group's data, and has changed nothing. Go back to the \
@@ -94,6 +102,6 @@ pub enum StopReason {
 impl StopReason {
     /// Returns whether the entry itself is sound, so that skipping it would lose data for nothing.
     pub(crate) fn blames_release(&self) -> bool {
-        matches!(self, Self::OtherBuild(_) | Self::OtherResults(_) | Self::UnsafeChange(_))
+        matches!(self, Self::OtherBuild(_) | Self::OtherResults { .. } | Self::UnsafeChange(_))
     }
 }

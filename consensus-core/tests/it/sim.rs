@@ -93,8 +93,8 @@ fn calm_is_calm() {
         let report = report(&plan.faults(Faults::NONE).build().expect("the values fit"));
         assert_eq!(report.failure, None);
         let is_fine = |ended: Option<&Ended>| match ended {
-            Some(Ended::Ok(_)) => true,
-            // A command that panics is applied and has no reply.
+            Some(Ended::Ok(_) | Ended::Undone) => true,
+            // Under an earlier framework, a command that panics is applied without a reply.
             Some(Ended::Applied(why)) => *why == Rejection::Panicked,
             Some(Ended::Unanswered(_) | Ended::NotApplied(_) | Ended::Unknown(_)) | None => false,
         };

@@ -75,7 +75,12 @@ fn has_other_use(code: TokenStream, cx: &Ident) -> bool {
         TokenTree::Group(group) => has_other_use(group.stream(), cx),
         TokenTree::Ident(name) if name == cx => {
             let is_timeless = |method: &Ident| TIMELESS.iter().any(|name| method == name);
-            !matches!(tokens.get(place + 2), Some(TokenTree::Ident(method)) if is_timeless(method))
+            match tokens.get(place + 1..place + 3) {
+                Some([TokenTree::Punct(dot), TokenTree::Ident(method)]) => {
+                    dot.as_char() != '.' || !is_timeless(method)
+                }
+                _ => true,
+            }
         }
         TokenTree::Ident(_) | TokenTree::Punct(_) | TokenTree::Literal(_) => false,
     })

@@ -25,7 +25,7 @@ pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The environment variable with the flags of a node, as JSON. If it is set, the test runs as a
 /// node.
-pub(crate) const NODE: &str = "CONSENSUS_TEST_NODE";
+pub(crate) const NODE: &str = "TEST_NODE_FLAGS";
 
 /// The environment variable with the protocol that all tests use.
 const PROTOCOL: &str = "TEST_PROTOCOL";

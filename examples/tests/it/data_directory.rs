@@ -62,6 +62,18 @@ fn a_new_node_waits_for_init() {
     assert_eq!((again.code, again.err.contains("is not empty")), (Some(2), true), "{again:?}");
 }
 
+// Goal: empty volumes for the journal and the snapshots neither found a cluster nor hinder `init`.
+#[test]
+fn mount_points_are_no_data() {
+    let mut cluster = Cluster::prepare(1);
+    for folder in ["journal/lost+found", "snapshots"] {
+        fs::create_dir_all(cluster.data(1).join(folder)).expect("a directory can be created");
+    }
+    start_unmarked(&mut cluster, 1);
+    assert_eq!(init(&cluster.data(1)).code, Some(0));
+    cluster.await_ready();
+}
+
 // Goal: a majority whose volumes are not mounted founds no second cluster.
 // Method: move the data of two nodes away and start them. Put it back while one of them still
 // waits, and after the other has got SIGTERM.

@@ -55,7 +55,7 @@ fn command(node: SocketAddr, name: &str, by: i64) -> Answer {
 #[track_caller]
 fn panicked(answer: &Answer) {
     let problem = answer.problem();
-    assert_eq!((answer.status, &*problem.code, &*problem.outcome), (500, "CX140", "applied"));
+    assert_eq!((answer.status, &*problem.code, &*problem.outcome), (500, "CX140", "not_applied"));
 }
 
 // Goal: a command that panics has the same outcome on every replica. The nodes keep running, and
@@ -74,8 +74,8 @@ fn a_command_that_panics_has_one_outcome() {
     for node in cluster.addresses() {
         panicked(&command(node, "add", -1));
         panicked(&command(node, "add_and_panic", 10));
-        assert_eq!(command(node, "add", 1).number(), expected + 11, "what was changed stays");
-        expected += 11;
+        assert_eq!(command(node, "add", 1).number(), expected + 1, "the change is undone");
+        expected += 1;
     }
     // The outcome is stored like any other. Repeating the key does not run the command again.
     let body = json!({ "by": 100 }).to_string();
@@ -84,7 +84,6 @@ fn a_command_that_panics_has_one_outcome() {
         let answer = http::Http::new().send("POST", node, path, &[("Idempotency-Key", "k")], &body);
         panicked(&answer.expect("the node answers"));
     }
-    expected += 100;
     for node in cluster.addresses() {
         assert_eq!(http::value(node), expected);
     }

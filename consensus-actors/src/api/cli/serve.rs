@@ -96,8 +96,12 @@ fn run_node(
         if ends_with_stdin {
             end_with_stdin(node.clone());
         }
-        let done = actix_rt::System::new().block_on(run(node.clone()));
-        node.stop();
+        let done = actix_rt::System::new().block_on(async {
+            let done = run(node.clone()).await;
+            // Without its last snapshots, the node would look crashed to the next build.
+            signals::shut_down_or_exit(&node).await;
+            done
+        });
         let done = if signals::is_ending() { Ok(()) } else { done };
         done.map(|()| ExitCode::SUCCESS)
     })

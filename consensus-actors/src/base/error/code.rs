@@ -160,8 +160,9 @@ pub enum Code {
     // Codes that were added after the first release are last, because programs may use the numbers
     // of the other variants.
     /// CX116: Some members run a release of your program that lacks the command, or lacks the
-    /// version of the index that you query. Finish the rolling update, check `version_max`, and
-    /// retry. An index on disk also gives this error while it is being built, and an idempotency
+    /// version of the index that you query. Or the command writes to a new field before the group
+    /// has switched to its version. Finish the rolling update, check `version_max`, and retry.
+    /// An index on disk also gives this error while it is being built, and an idempotency
     /// key with a scope until all members run release 0.1.4.
     NotYet,
     /// CX117: The group has stopped, because no node can apply its commands, or its replica on the

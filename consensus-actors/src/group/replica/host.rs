@@ -711,10 +711,10 @@ impl ReplicaHost {
 
     fn on_releases_changed(&mut self) {
         let replica = self.replica();
-        if replica.versions().framework >= VOUCHED_TIME_FROM
-            && !KnownBug::PbftTimeStandsStill.is_back()
-        {
-            self.context.protocol.set_pace(replica.now(), self.server.log_time_slowdown());
+        if replica.versions().framework >= VOUCHED_TIME_FROM {
+            let stands_still = KnownBug::PbftTimeStandsStill.is_back();
+            let slowdown = if stands_still { 100 } else { self.server.log_time_slowdown() };
+            self.context.protocol.set_pace(replica.now(), slowdown);
         }
         self.publish_releases();
     }

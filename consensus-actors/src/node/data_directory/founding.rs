@@ -6,7 +6,10 @@
 
 use std::io;
 
-use super::IDENTITY;
+use super::{
+    IDENTITY,
+    missing_journal::{LOST_AND_FOUND, is_empty_directory},
+};
 use crate::{
     base::error::{Code, Error, Result},
     config::Settings,
@@ -17,8 +20,8 @@ use crate::{
 
 const MARK: &str = "new-cluster";
 
-/// What a new file system has at its root.
-const LOST_AND_FOUND: &str = "lost+found";
+/// The folders that may be volumes of their own, and then exist before the first start.
+const MOUNT_POINTS: [&str; 3] = ["journal", "snapshots", "rows"];
 
 /// Marks an empty directory, and creates it if it is missing.
 ///
@@ -30,7 +33,9 @@ pub(crate) fn mark(directory: &DiskPath) -> Result {
     directory.create_directory().map_err(failed)?;
     let names = directory.list().map_err(failed)?;
     // An interrupted `init` may have left the draft of the mark.
-    let is_content = |name: &&String| *name != LOST_AND_FOUND && !name.starts_with(MARK);
+    let is_content = |name: &&String| {
+        *name != LOST_AND_FOUND && !name.starts_with(MARK) && !is_empty_volume(directory, name)
+    };
     if let Some(name) = names.iter().find(is_content) {
         let message = format!(
             "{shown} is not empty, since it has {name:?}; `init` is only for the first start of a \
@@ -49,9 +54,13 @@ pub(crate) fn mark(directory: &DiskPath) -> Result {
 /// [`Code::Config`] with the three ways to go on, and [`Code::Disk`].
 pub(crate) fn check(settings: &Settings, directory: &DiskPath, how_to_found: &str) -> Result {
     // A journal without an identity has its own error.
-    let has_content = [IDENTITY, seed::DIRECTORY, MARK, "journal"]
-        .iter()
-        .any(|name| directory.join(name).exists());
+    let has_journal = directory.join("journal").exists() && !is_empty_volume(directory, "journal");
+    // A restore writes its manifest last.
+    let has_seed = directory.join(seed::DIRECTORY).join(seed::MANIFEST).exists();
+    let has_content = has_journal
+        || has_seed
+        || directory.join(IDENTITY).exists()
+        || directory.join(MARK).exists();
     if has_content || settings.founds_if_empty || !settings.join.is_empty() {
         return Ok(());
     }
@@ -72,6 +81,10 @@ pub(crate) fn check(settings: &Settings, directory: &DiskPath, how_to_found: &st
 /// Removes the mark of a directory that has got its identity.
 pub(super) fn unmark(directory: &DiskPath) -> io::Result<()> {
     directory.join(MARK).remove_if_present()
+}
+
+fn is_empty_volume(directory: &DiskPath, name: &str) -> bool {
+    MOUNT_POINTS.contains(&name) && is_empty_directory(&directory.join(name)).unwrap_or(false)
 }
 
 fn unusable(directory: &DiskPath, error: &io::Error) -> Error {

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The directory that file systems create in their root.
-const LOST_AND_FOUND: &str = "lost+found";
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 /// Tells whether a directory is empty, apart from the files of its file system.
 pub(crate) fn is_empty_directory(directory: &DiskPath) -> io::Result<bool> {

@@ -16,10 +16,15 @@ use crate::base::{
     sync::lock,
 };
 
+#[cfg(panic = "abort")]
+compile_error!(
+    "remove `panic = \"abort\"` from the profile in your Cargo.toml: a command that panics or \
+     overflows would end every node, and would end it again at each start"
+);
+
 /// Checks that `overflow`, the addition in the crate of the group's state, panics.
 pub(super) fn check(group: &str, overflow: fn(u8) -> u8) -> Result {
-    // Such a program could not survive the test.
-    if cfg!(panic = "abort") || panics_quietly(overflow) {
+    if panics_quietly(overflow) {
         return Ok(());
     }
     let message = format!(

@@ -81,24 +81,13 @@ async fn close(group: &Group, until: Instant) {
 
 /// Saves a snapshot of each group that has run commands since its last one.
 async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
-    let answered_by = Instant::now() + DISK_CHECK;
-    let mut snapshots = Vec::new();
-    for group in groups {
-        let is_needed = group.ask_replica(|host| {
-            host.close();
-            host.has_unsaved_commands()
-        });
-        if timeout_at(answered_by.max(Instant::now() + RETRY_PAUSE), is_needed).await
-            == Ok(Some(true))
-        {
-            snapshots.push((group, runtime::spawn(group.take_snapshot())));
-        }
-    }
     shared.is_saving.store(true, Ordering::Release);
     let saved_by = Instant::now() + SAVE_TIME_MAX;
-    for (group, snapshot) in snapshots {
-        let saved = timeout_at(saved_by, group.log.status.unless_hanging(snapshot)).await;
-        if !matches!(saved, Ok(Some(Ok(Ok(_))))) {
+    let saves =
+        Vec::from_iter(groups.iter().map(|group| runtime::spawn(save_state(Arc::clone(group)))));
+    for (group, save) in groups.iter().zip(saves) {
+        let saved = timeout_at(saved_by, group.log.status.unless_hanging(save)).await;
+        if !matches!(saved, Ok(Some(Ok(true)))) {
             tracing::warn!(
                 node = %shared.id, group = %group.name,
                 "the last snapshot has failed; another build of the program must fetch the state \
@@ -107,6 +96,15 @@ async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
         }
     }
     shared.is_saving.store(false, Ordering::Release);
+}
+
+/// Returns false if the group needs a snapshot, and that has failed.
+async fn save_state(group: Arc<Group>) -> bool {
+    let is_needed = group.ask_replica(|host| {
+        host.close();
+        host.has_unsaved_commands()
+    });
+    is_needed.await != Some(true) || group.take_snapshot().await.is_ok()
 }
 
 /// Hands over the leadership of a group, unless this node does not lead it or no other node can.

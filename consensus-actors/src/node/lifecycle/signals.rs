@@ -116,9 +116,11 @@ pub(crate) async fn shut_down_or_exit(node: &Node) {
     let exit_when_late = move || {
         let is_late = |limit| shutdown_ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
         let mut hangs = is_late(time_limit);
-        // The last snapshots have their own time limit.
-        while hangs && is_saving.load(Ordering::Acquire) {
-            hangs = is_late(OVERTIME) && (is_saving.load(Ordering::Acquire) || is_late(OVERTIME));
+        // The last snapshots have their own time limit, and the overtime follows them.
+        let mut was_saving = is_saving.load(Ordering::Acquire);
+        while hangs && was_saving {
+            was_saving = is_saving.load(Ordering::Acquire);
+            hangs = is_late(OVERTIME);
         }
         if hangs {
             tracing::warn!(

@@ -32,6 +32,11 @@ impl StopSwitch {
         }
     }
 
+    /// Returns whether the node has not been asked to end.
+    pub(in crate::node) fn is_unused(&self) -> bool {
+        lock(&self.stop).is_some()
+    }
+
     /// Asks the node to end without a graceful shutdown, and does not wait.
     pub(in crate::node) fn stop_at_once(&self) {
         let stop = lock(&self.stop).take();

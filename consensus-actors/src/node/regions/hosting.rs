@@ -144,7 +144,7 @@ pub(in crate::node) fn sharded_family(
     let state = plan.kind.state;
     let release = Release::of_type(state, state.program)
         .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME))
-        .with_build(Some(node.surroundings.platform.build()?))
+        .with_build(Some(node.surroundings.platform.build()?), state)
         .with_framework(node.surroundings.limits.framework_version);
     // The family is sharded for good only once all members report the same `layout`.
     let report = HostedFamily {

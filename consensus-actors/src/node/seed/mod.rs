@@ -35,7 +35,7 @@ use format::{Header, Part, Reader, Writer};
 use spans::Sharded;
 
 pub(in crate::node) const DIRECTORY: &str = "seed";
-const MANIFEST: &str = "seed.json";
+pub(in crate::node) const MANIFEST: &str = "seed.json";
 const DECISIONS: &str = "decisions";
 const FORMAT: u32 = 1;
 

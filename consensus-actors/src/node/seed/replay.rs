@@ -78,7 +78,7 @@ impl Seed {
             expected = digest.take();
             parts.next_part()?;
         } else {
-            replica.set_builds(self.replayed_by);
+            replica.set_builds(self.replayed_by.clone());
         }
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;

@@ -78,9 +78,9 @@ fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
             Ended::Applied(_) | Ended::Unanswered(_) | Ended::Unknown(_) if op == "get" => {
                 ("info", None)
             }
-            // A command that panicked made its change before that.
+            // Under an earlier framework, a command that panics keeps its change.
             Ended::Ok(_) | Ended::Applied(_) => ("ok", None),
-            Ended::Unanswered(_) | Ended::NotApplied(_) => ("fail", None),
+            Ended::Undone | Ended::Unanswered(_) | Ended::NotApplied(_) => ("fail", None),
             Ended::Unknown(_) => ("info", None),
         };
         (*moment, event(kind, value, *at))

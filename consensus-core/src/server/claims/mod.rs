@@ -44,6 +44,8 @@ pub(super) struct Claims {
     not_before: Time,
     /// Whether the last claim is this leader's. Until then, it may not know the log's authority.
     is_established: bool,
+    /// Whether the node shuts down, and has tried to hand over to a peer with its build.
+    has_chosen_successor: bool,
     /// Whether the node shuts down, and takes no further commands.
     is_closed: bool,
     /// The keys of the states that are too large to be hashed for each receipt.
@@ -56,7 +58,7 @@ impl<C, R> Server<C, R> {
     /// under the authority of its build, and its results are confirmed.
     pub fn may_change_build(&self) -> bool {
         let is_settled = !self.replica.is_unconfirmed() && self.claims.round_in_flight.is_none();
-        let is_released = !matches!(self.replica.authority(), Authority::Build(_));
+        let is_released = !matches!(self.replica.authority(), Authority::Build { .. });
         self.is_stopped() || (is_settled && is_released)
     }
 
@@ -107,6 +109,15 @@ impl<C, R> Server<C, R> {
         }
     }
 
+    /// Holds all queued entries, and then releases those that may go on:
+    ///
+    /// | the log | what goes to the protocol |
+    /// | --- | --- |
+    /// | has no claims yet | all, but no commands if the raise to claims is near |
+    /// | awaits receipts, and a round or a claim is in flight | nothing |
+    /// | has unconfirmed results | their receipt, and the next round behind it |
+    /// | has another authority than the wanted one | a claim, and entries other than commands |
+    /// | has the wanted authority | all, behind a claim if there is a new schema |
     fn hold_or_claim(&mut self, now: Now<'_>) {
         if now.time >= self.claims.lost_at {
             self.forget_claim();
@@ -160,7 +171,9 @@ impl<C, R> Server<C, R> {
             Authority::Any => wanted == Authority::Any,
             // Of the nodes that all propose, only one decides.
             Authority::Receipts { .. } if confirmer.is_some() => true,
-            Authority::Build(build) if confirmer.is_some() => Some(build) == self.own_build(),
+            Authority::Build { build, program } if confirmer.is_some() => {
+                Some(build) == self.own_build() && program == self.replica.program().version()
+            }
             present => {
                 present == wanted && (self.claims.is_established || self.config.is_leaderless)
             }
@@ -171,7 +184,7 @@ impl<C, R> Server<C, R> {
     /// Returns whether this node makes a claim although no command waits for it.
     fn is_claim_urgent(&self) -> bool {
         let Review { wanted, confirmer, has_new_schema, .. } = self.claims.review;
-        let must_release = matches!(self.replica.authority(), Authority::Build(_))
+        let must_release = matches!(self.replica.authority(), Authority::Build { .. })
             && matches!(wanted, Authority::Receipts { .. });
         let is_due = self.replica.is_unconfirmed()
             || must_release

@@ -44,8 +44,8 @@ pub(super) struct Review {
 struct Peers {
     /// Whether one of them may run the next entries with another build.
     may_differ: bool,
-    /// Whether one is known to have another build, even if it is down.
-    is_any_other_build: bool,
+    /// Whether one is known to have another schema, even if it is down.
+    is_any_other_schema: bool,
     /// Whether one is up, and its release is still expected.
     is_any_unheard: bool,
     /// The lowest version of the program among those that are up and have not stopped.
@@ -54,7 +54,7 @@ struct Peers {
 
 impl<C, R> Server<C, R> {
     pub(super) fn own_build(&self) -> Option<Build> {
-        self.config.builds.map(|builds| builds.own)
+        self.config.builds.as_ref().map(|builds| builds.own)
     }
 
     /// Returns the peer that gets this node's commands, because it writes the receipts.
@@ -92,27 +92,30 @@ impl<C, R> Server<C, R> {
                 let oldest_program = peers.oldest_program.unwrap_or(own_program).min(own_program);
                 Authority::Receipts { oldest_program }
             }
-            Some(build) => Authority::Build(build),
+            Some(build) => Authority::Build { build, program: own_program },
         };
         // Any earlier, the way back to the previous release would look like a removal.
-        let has_new_schema = !peers.is_any_other_build
+        let has_new_schema = !peers.is_any_other_schema
             && !peers.is_any_unheard
             && self.replica.versions() == own.versions()
             && self.replica.unrecorded_schema().is_some();
-        // No input reports that a member has gone down, or that a wait has ended.
-        if (needs_receipts && wanted != Authority::Any) || peers.is_any_unheard {
-            self.releases.review_within(now.time);
-        }
         self.releases.assume_own_framework(self.is_new_group(now) && !peers.is_any_unheard);
         self.claims.review.confirmer = self.choose_confirmer(now, wanted);
         self.claims.review.wanted = wanted;
         self.claims.review.has_new_schema = has_new_schema;
+
+        // No input reports that a member has gone down, or that a wait has ended.
+        let relies_on_peer = self.claims.review.confirmer.is_some()
+            && (self.replica.awaits_receipts() || !self.has_wanted_authority());
+        if (needs_receipts && wanted != Authority::Any) || peers.is_any_unheard || relies_on_peer {
+            self.releases.review_within(now.time);
+        }
     }
 
     fn review_peers(&mut self, now: Now<'_>) -> Peers {
         let mut peers = Peers::default();
         let earlier = std::mem::take(&mut self.claims.review.waits_since);
-        let own_build = self.own_build();
+        let own = self.releases.known().own();
         let report_wait = self.config.timeouts.retry_after * REPORT_WAIT_TIMEOUTS;
         let membership = now.node.membership();
         for peer in members_with_commands(&membership).filter(|peer| *peer != self.config.node) {
@@ -126,9 +129,9 @@ impl<C, R> Server<C, R> {
                 peers.is_any_unheard |= is_up && !has_waited(report_wait);
                 continue;
             };
-            let is_other_build = release.build != own_build;
+            let is_other_build = !release.runs_commands_like(own);
             let is_replaced = release.is_leaving && (is_up || !has_waited(RETURN_WAIT));
-            peers.is_any_other_build |= is_other_build;
+            peers.is_any_other_schema |= release.schema_hash != own.schema_hash;
             peers.may_differ |= is_replaced || (is_up && is_other_build);
             if is_up && !release.is_stopped() {
                 let program = release.versions().program;
@@ -175,6 +178,22 @@ impl<C, R> Server<C, R> {
         (!self.config.is_leaderless).then_some(older)
     }
 
+    /// Returns the voter that should lead after this node has shut down, if the choice matters.
+    /// While the previous release leads, a careless one stops its own nodes, and not the others.
+    pub(in crate::server) fn choose_successor(&mut self, now: Now<'_>) -> Option<NodeId> {
+        // If the transfer fails, the next attempt takes any voter.
+        if !self.leads() || std::mem::replace(&mut self.claims.has_chosen_successor, true) {
+            return None;
+        }
+        let own = self.releases().own();
+        let mut staying = self.running_voters(now);
+        staying.retain(|(voter, release)| *voter != self.config.node && !release.is_leaving);
+        let (same, other): (Vec<_>, Vec<_>) =
+            staying.into_iter().partition(|(_, release)| release.runs_commands_like(own));
+        let (successor, _) = same.first()?;
+        (!other.is_empty() && !self.config.is_leaderless).then_some(*successor)
+    }
+
     /// Returns whether the group has never been raised. A region may have come from an older one.
     fn is_new_group(&self, now: Now<'_>) -> bool {
         self.replica.versions() == Versions::FIRST
@@ -207,7 +226,9 @@ impl<C, R> Server<C, R> {
         let may_fetch = match stopped.reason {
             StopReason::OtherBuild(_) => !running.is_empty(),
             // While a node with the other results runs, this one would stop again.
-            StopReason::OtherResults(_) => !running.is_empty() && running.iter().all(is_own_build),
+            StopReason::OtherResults { .. } => {
+                !running.is_empty() && running.iter().all(is_own_build)
+            }
             _ => return,
         };
         let index = stopped.index;

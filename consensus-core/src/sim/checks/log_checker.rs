@@ -582,7 +582,10 @@ impl<'a> Replay<'a> {
             let answer = match asked.ended() {
                 Some(Ended::Ok(answer)) => Ok(answer.clone()),
                 Some(Ended::Unanswered(rejection)) => Err(*rejection),
-                Some(Ended::Applied(_) | Ended::NotApplied(_) | Ended::Unknown(_)) | None => {
+                Some(
+                    Ended::Applied(_) | Ended::Undone | Ended::NotApplied(_) | Ended::Unknown(_),
+                )
+                | None => {
                     continue;
                 }
             };
@@ -679,6 +682,7 @@ fn check_outcomes(
         let told = match asked.ended() {
             Some(Ended::Ok(reply)) => Some(Ok(reply.clone())),
             Some(Ended::Applied(rejection)) => Some(Err(*rejection)),
+            Some(Ended::Undone) => Some(Err(Rejection::Undone)),
             Some(Ended::Unanswered(_) | Ended::NotApplied(_) | Ended::Unknown(_)) | None => None,
         };
         match (asked.ended(), place) {
@@ -708,6 +712,7 @@ fn check_outcomes(
                 Some(
                     Ended::Ok(_)
                     | Ended::Applied(_)
+                    | Ended::Undone
                     | Ended::Unanswered(_)
                     | Ended::NotApplied(_)
                     | Ended::Unknown(_),

@@ -32,7 +32,9 @@ pub(crate) fn check_real_time(
     let moments = operations.moments();
     for (operation, asked) in operations.all().iter().enumerate() {
         let ended = asked.returned.as_ref().and_then(|(moment, _, ended)| match ended {
-            Ended::Ok(_) | Ended::Applied(_) | Ended::Unanswered(_) => Some(*moment),
+            Ended::Ok(_) | Ended::Applied(_) | Ended::Undone | Ended::Unanswered(_) => {
+                Some(*moment)
+            }
             Ended::NotApplied(_) | Ended::Unknown(_) => None,
         });
         // A command that is repeated under its idempotency key counts from its first call.

@@ -49,6 +49,8 @@ pub enum Ended {
     Ok(Bytes),
     /// It was applied and has no reply.
     Applied(Rejection),
+    /// It is a command that has panicked, and was undone.
+    Undone,
     /// It is a query that the state machine could not answer.
     Unanswered(Rejection),
     /// It was not applied and will not be.

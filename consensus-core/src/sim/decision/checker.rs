@@ -37,7 +37,11 @@ fn answer(asked: &Asked) -> Option<(Moment, &Bytes)> {
     let (moment, _, ended) = asked.returned.as_ref()?;
     match ended {
         Ended::Ok(value) => Some((*moment, value)),
-        Ended::Applied(_) | Ended::Unanswered(_) | Ended::NotApplied(_) | Ended::Unknown(_) => None,
+        Ended::Applied(_)
+        | Ended::Undone
+        | Ended::Unanswered(_)
+        | Ended::NotApplied(_)
+        | Ended::Unknown(_) => None,
     }
 }
 

@@ -365,7 +365,7 @@ impl<'a, P: Deciding> DecisionWorld<'a, P> {
         let text = match &ended {
             Ended::Ok(value) => super::checker::describe_answer(value),
             Ended::NotApplied(why) | Ended::Unknown(why) => why.clone(),
-            Ended::Applied(_) | Ended::Unanswered(_) => "nothing".to_owned(),
+            Ended::Applied(_) | Ended::Undone | Ended::Unanswered(_) => "nothing".to_owned(),
         };
         self.engine.note(Some(node), [12, number, 0], || What::Return { operation: number, text });
         let now = self.engine.now;

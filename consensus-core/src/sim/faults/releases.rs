@@ -147,7 +147,7 @@ impl<P: LogProtocol> World<'_, P> {
                 StopReason::UnreadableEntry(_)
                 | StopReason::PassedOver { .. }
                 | StopReason::OtherBuild(_)
-                | StopReason::OtherResults(_)
+                | StopReason::OtherResults { .. }
                 | StopReason::UnsafeChange(_) => false,
             });
         if is_checked && !may_stop {

@@ -105,6 +105,7 @@ impl<P: LogProtocol> World<'_, P> {
                 self.engine.operations.record_token(operation, index);
                 Ended::Ok(reply)
             }
+            Err(CallError::Rejected(Rejection::Undone)) => Ended::Undone,
             Err(error) => match error.outcome() {
                 Outcome::Applied => Ended::Applied(rejection(&error)),
                 Outcome::NotApplied if matches!(error, CallError::Unanswered(_)) => {
@@ -125,7 +126,7 @@ impl<P: LogProtocol> World<'_, P> {
         let body = self.engine.operations.get(operation).map(|asked| asked.body.clone());
         let (code, digest) = match &ended {
             Ended::Ok(reply) => (0, twox_hash::XxHash3_64::oneshot(reply)),
-            Ended::Applied(_) | Ended::Unanswered(_) => (1, 0),
+            Ended::Applied(_) | Ended::Undone | Ended::Unanswered(_) => (1, 0),
             Ended::NotApplied(_) => (2, 0),
             Ended::Unknown(_) => (3, 0),
         };
@@ -138,13 +139,14 @@ impl<P: LogProtocol> World<'_, P> {
                 }
                 (Ended::Ok(_), None) => String::new(),
                 (Ended::Applied(why), _) => format!("applied, no reply: {why}"),
+                (Ended::Undone, _) => "panicked and undone".to_owned(),
                 (Ended::Unanswered(why), _) => format!("no answer: {why}"),
                 (Ended::NotApplied(why), _) => format!("not applied: {why}"),
                 (Ended::Unknown(why), _) => format!("unknown: {why}"),
             },
         });
         let probed = self.engine.operations.take_probe(operation);
-        let was_answered = matches!(ended, Ended::Ok(_) | Ended::Applied(_) | Ended::Unanswered(_));
+        let was_answered = !matches!(ended, Ended::NotApplied(_) | Ended::Unknown(_));
         let asked =
             self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.deadline));
         self.engine.operations.end(operation, self.engine.now, ended);

@@ -231,6 +231,7 @@ impl<P: LogProtocol> World<'_, P> {
                         transactional::describe_reply(self.workload, &asked.body, reply)
                     }
                     Ended::Applied(why) => format!("applied without a reply: {why}"),
+                    Ended::Undone => "panicked and undone".to_owned(),
                     Ended::Unanswered(why) => format!("no answer: {why}"),
                     Ended::NotApplied(why) => format!("not applied: {why}"),
                     Ended::Unknown(why) => format!("unknown: {why}"),

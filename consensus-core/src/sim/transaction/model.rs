@@ -196,8 +196,14 @@ impl Model {
                     encoded(&*account)
                 }
                 Act::Change(command) => {
-                    let reply = account.apply(&mut cx, command);
-                    self.history.write(operation, place, account.version);
+                    let mut changed = account.clone();
+                    let reply = changed.apply(&mut cx, command);
+                    if Account::refuses(&reply) {
+                        self.history.read(operation, place, account.version);
+                    } else {
+                        *account = changed;
+                        self.history.write(operation, place, account.version);
+                    }
                     encoded(&reply)
                 }
             }

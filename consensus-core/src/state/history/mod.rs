@@ -14,7 +14,7 @@
 //! release finds only commands that it may run.
 //!
 //! Claims also bring the group's schema (`schema.rs`), and the secret for its random numbers.
-//! `replica/claims.rs` applies them, and `server/claims.rs` decides when they are due.
+//! `replica/claims.rs` applies them, and `server/claims/` decides when they are due.
 
 mod hashing;
 mod results;
@@ -38,13 +38,29 @@ pub enum Authority {
     /// Those of any build: before the first claim, under PBFT, and in memory.
     #[default]
     Any,
-    /// Those of this build.
-    Build(Build),
+    /// Those of one build.
+    Build {
+        /// The build.
+        build: Build,
+        /// Its version of the program. Later versions imitate it.
+        program: u32,
+    },
     /// Those in the leader's receipts.
     Receipts {
         /// The lowest version of the program among the running members. Later versions imitate it.
         oldest_program: u32,
     },
+}
+
+impl Authority {
+    /// Returns the earliest version of the program that runs the commands, if that is known.
+    pub(crate) fn oldest_program(self) -> Option<u32> {
+        match self {
+            Self::Any => None,
+            Self::Build { program, .. } => Some(program),
+            Self::Receipts { oldest_program } => Some(oldest_program),
+        }
+    }
 }
 
 /// An entry with which a leader confirms results, and says whose results count from now on.
@@ -79,7 +95,7 @@ pub(crate) struct History {
 }
 
 /// The build of a node, and the others whose commands it may run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Builds {
     /// The node's own build.
     pub own: Build,
@@ -88,13 +104,10 @@ pub struct Builds {
 }
 
 /// The builds whose commands a node runs again, whatever the results.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replayed {
-    /// None.
-    #[default]
-    None,
-    /// The one that an operator has named.
-    From(Build),
+    /// Those that an operator has named; usually none.
+    From(Vec<Build>),
     /// All, during development.
     All,
 }
@@ -102,10 +115,13 @@ pub enum Replayed {
 impl Builds {
     /// Returns whether the node replays the commands of another build, whatever the results.
     pub(crate) fn replays(&self, other: Option<Build>) -> bool {
-        match self.replayed {
-            Replayed::None => false,
-            Replayed::From(named) => other == Some(named),
+        match &self.replayed {
+            Replayed::From(named) => other.is_some_and(|other| named.contains(&other)),
             Replayed::All => true,
         }
+    }
+
+    pub(crate) fn replays_any(&self) -> bool {
+        self.replayed != Replayed::From(Vec::new())
     }
 }

@@ -19,6 +19,12 @@ pub struct Description {
     pub trusted_fields: fn() -> Option<Vec<String>>,
 }
 
+impl Description {
+    pub(crate) fn schema_hash(&self) -> u64 {
+        hash(&(self.schema)())
+    }
+}
+
 /// What a program has added to the recorded schema. Results are compared without it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Additions {

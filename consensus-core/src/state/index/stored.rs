@@ -22,6 +22,8 @@ pub(crate) struct StoredIndexes {
     pub(super) numbers: Vec<u32>,
     pub(super) next_number: u32,
     pub(super) obsolete: Vec<Obsolete>,
+    /// The names of the indexes that are built anew because their methods have changed.
+    edited: Vec<&'static str>,
     form: u32,
     all_entries: RowTable,
 }
@@ -69,6 +71,7 @@ impl StoredIndexes {
     ) -> Self {
         let all_entries = RowTable::new(rows, TableId::IndexEntries);
         let mut numbers = Vec::new();
+        let mut edited = Vec::new();
         for table in &mut indexes.tables {
             let is_usable = |saved: &mut SavedIndex| {
                 // Release 0.1.4 has saved the plain name.
@@ -82,6 +85,12 @@ impl StoredIndexes {
                 table.unbuilt_from = saved.unbuilt_from;
                 saved.number
             } else {
+                let Definition { name, version, .. } = table.definition;
+                let is_former = |saved: &SavedIndex| {
+                    let is_same_index = saved.name.split(' ').next() == Some(name);
+                    is_same_index && saved.version == version && saved.is_sound
+                };
+                edited.extend(head.saved.iter().any(is_former).then_some(name));
                 table.unbuilt_from = Some(String::new());
                 head.next_number += 1;
                 head.next_number - 1
@@ -93,7 +102,7 @@ impl StoredIndexes {
         for SavedIndex { number, .. } in unused {
             obsolete.push(Obsolete { number, next_entry: Bytes::new() });
         }
-        Self { indexes, numbers, next_number, obsolete, form, all_entries }
+        Self { indexes, numbers, next_number, obsolete, edited, form, all_entries }
     }
 
     pub(crate) fn head(&self) -> IndexHead {
@@ -117,6 +126,11 @@ impl StoredIndexes {
     pub(crate) fn unbuilt(&self) -> Vec<&'static str> {
         let unbuilt = self.indexes.tables.iter().filter(|table| table.unbuilt_from.is_some());
         unbuilt.map(|table| table.definition.name).collect()
+    }
+
+    /// Returns whether an index is being built that the previous release could answer from.
+    pub(crate) fn is_replacing_index(&self) -> bool {
+        self.unbuilt().iter().any(|name| self.edited.contains(name))
     }
 
     /// Returns the first key whose state some index lacks.

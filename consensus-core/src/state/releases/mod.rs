@@ -77,8 +77,9 @@ pub const EPOCHS_FROM: u32 = 6;
 /// its argument. Earlier releases ignore a command that they lack, but would refuse a new field.
 const KEY_LIFETIME_NAME: &str = "#key lifetime";
 
-/// The same for the node's build, and for the notice that it shuts down.
+/// The same for the node's build and schema, and for the notice that it shuts down.
 const BUILD_NAME: &str = "#build";
+const SCHEMA_NAME: &str = "#schema";
 const LEAVING_NAME: &str = "#leaving";
 
 /// The versions, commands and fields that a node's program knows for a group.
@@ -94,6 +95,8 @@ pub struct Release {
     /// The node's setting for the lifetime of idempotency keys.
     key_lifetime: Duration,
     pub(crate) build: Option<Build>,
+    /// Builds for several platforms differ, but have one schema.
+    pub(crate) schema_hash: Option<u64>,
     /// Whether the node shuts down. It may return with another build.
     pub(crate) is_leaving: bool,
 }
@@ -118,6 +121,7 @@ impl Release {
             is_stopped: false,
             key_lifetime: KEY_LIFETIME,
             build: None,
+            schema_hash: None,
             is_leaving: false,
         }
     }
@@ -169,11 +173,17 @@ impl Release {
         Self { key_lifetime, ..self }
     }
 
-    /// Sets the node's build.
+    /// Sets the node's build, and the schema of its state.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_build(self, build: Option<Build>) -> Self {
-        Self { build, ..self }
+    pub fn with_build(self, build: Option<Build>, state: &StateType) -> Self {
+        let description = state.description.filter(|_| build.is_some());
+        Self { build, schema_hash: description.map(|program| program.schema_hash()), ..self }
+    }
+
+    /// Returns whether both have the same code for commands. One executable may have two versions.
+    pub(crate) fn runs_commands_like(&self, other: &Self) -> bool {
+        self.build == other.build && self.versions.program == other.versions.program
     }
 
     /// Returns whether both come from one program with the same settings, whatever its nodes do.
@@ -471,7 +481,16 @@ fn take_name(input: &mut Bytes) -> Result<String, DecodeError> {
 
 impl Encode for Release {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self { versions, commands, fields, is_stopped, key_lifetime, build, is_leaving } = self;
+        let Self {
+            versions,
+            commands,
+            fields,
+            is_stopped,
+            key_lifetime,
+            build,
+            schema_hash,
+            is_leaving,
+        } = self;
         let mut commands = BTreeMap::clone(commands);
         if *key_lifetime != KEY_LIFETIME {
             commands.insert(
@@ -481,6 +500,9 @@ impl Encode for Release {
         }
         if let Some(build) = build {
             commands.insert(BUILD_NAME.to_owned(), [build.to_string()].into());
+        }
+        if let Some(hash) = schema_hash {
+            commands.insert(SCHEMA_NAME.to_owned(), [hash.to_string()].into());
         }
         if *is_leaving {
             commands.insert(LEAVING_NAME.to_owned(), BTreeSet::new());
@@ -514,8 +536,19 @@ impl Decode for Release {
             .and_then(|texts: BTreeSet<String>| texts.first()?.parse().ok())
             .map_or(KEY_LIFETIME, Duration::from_millis);
         let build = commands.remove(BUILD_NAME).and_then(|texts| texts.first()?.parse().ok());
+        let schema_hash =
+            commands.remove(SCHEMA_NAME).and_then(|texts| texts.first()?.parse().ok());
         let is_leaving = commands.remove(LEAVING_NAME).is_some();
         let commands = Arc::new(commands);
-        Ok(Self { versions, commands, fields, is_stopped, key_lifetime, build, is_leaving })
+        Ok(Self {
+            versions,
+            commands,
+            fields,
+            is_stopped,
+            key_lifetime,
+            build,
+            schema_hash,
+            is_leaving,
+        })
     }
 }

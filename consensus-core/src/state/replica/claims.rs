@@ -55,24 +55,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn own_build(&self) -> Option<Build> {
-        self.builds.map(|builds| builds.own)
+        self.builds.as_ref().map(|builds| builds.own)
     }
 
     /// Returns whether a command that writes to a new field is refused. Otherwise an earlier
     /// release runs it too, and this replica must get the same state.
     pub(super) fn refuses_new_fields(&self) -> bool {
-        let is_run_by_later_release = match self.history.authority {
-            Authority::Any => false,
-            Authority::Build(build) => self.own_build().is_none_or(|own| own == build),
-            Authority::Receipts { oldest_program } => oldest_program >= self.program.version(),
-        };
-        is_run_by_later_release && self.undoes_failures()
+        let oldest = self.history.authority.oldest_program();
+        oldest.is_some_and(|oldest| oldest >= self.program.version()) && self.undoes_failures()
     }
 
     /// Checks that this build may run an entry.
     #[inline]
     pub(super) fn check_authority(&self, entry: &[u8]) -> Result<(), StopReason> {
-        if let (Authority::Build(build), Some(builds)) = (&self.history.authority, &self.builds)
+        if let (Authority::Build { build, .. }, Some(builds)) =
+            (&self.history.authority, &self.builds)
             && *build != builds.own
             && !builds.replays(Some(*build))
             && GroupCommand::may_use_state(entry)
@@ -144,9 +141,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     && unconfirmed.run_by != claim.by
                     && !builds.replays(claim.by) =>
             {
-                self.compare_with(receipt).map_err(StopReason::OtherResults)
+                self.compare_with(receipt).map_err(|what| self.explain_difference(what, claim.by))
             }
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns why this replica stops, whose results differ from those of the build `by`.
+    fn explain_difference(&self, what: String, by: Option<Build>) -> StopReason {
+        // While this release was away, the others did not imitate it, as before a rollback. They
+        // do again when it is back, so a snapshot is all that it needs.
+        let oldest = self.history.authority.oldest_program();
+        let was_away = oldest.is_some_and(|oldest| oldest > self.program.version());
+        match by {
+            Some(build) if was_away => StopReason::OtherBuild(build),
+            Some(_) | None => StopReason::OtherResults { what, by },
         }
     }
 

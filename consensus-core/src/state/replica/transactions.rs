@@ -13,7 +13,7 @@ use crate::{
     },
     state::{
         effects::EffectQuery,
-        history::{Replayed, ValueHasher},
+        history::ValueHasher,
         reply::collect_reply,
         request::{MARK, split_key},
         state_machine::operation_name,
@@ -308,7 +308,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         &self,
         command: &TransactionCommand,
     ) -> Result<(), super::StopReason> {
-        let is_checked = self.builds.is_some_and(|builds| builds.replayed == Replayed::None);
+        let is_checked = self.builds.as_ref().is_some_and(|builds| !builds.replays_any());
         if !is_checked || !self.versions.has_claims() {
             return Ok(());
         }
@@ -324,7 +324,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.transactions.keeps_promise(&self.machine, site, command, &is_same) {
             return Ok(());
         }
-        Err(super::StopReason::OtherResults("a reply in a prepared transaction differs".to_owned()))
+        let what = "a reply in a prepared transaction differs".to_owned();
+        Err(super::StopReason::OtherResults { what, by: self.history.claimed_by })
     }
 
     /// Returns whether a prepared branch may have been tried by another build.

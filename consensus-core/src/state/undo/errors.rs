@@ -4,14 +4,17 @@ use std::fmt;
 
 use serde::{Serialize, Serializer, ser::Impossible};
 
-/// Returns whether a reply is the `Err` of a `Result`, however its type is written.
+/// Returns whether a reply is encoded as an `Err`, however its type is written. An `Option` or a
+/// struct with one unnamed field around a `Result` is encoded like that `Result`.
 #[inline]
 pub fn is_error<R: Serialize>(reply: &R) -> bool {
-    reply.serialize(OnlyErrors).is_ok()
+    let mut variant = "";
+    reply.serialize(VariantName(&mut variant)).ok();
+    variant == "Err"
 }
 
-/// A serializer that accepts the `Err` of a `Result`, and refuses all other values.
-struct OnlyErrors;
+/// A serializer that notes the name of a variant with data, and reads no further.
+struct VariantName<'a>(&'a mut &'static str);
 
 macro_rules! refuse {
     ($($method:ident($($kind:ty),*) -> $accepted:ident),* $(,)?) => {
@@ -21,7 +24,7 @@ macro_rules! refuse {
     };
 }
 
-impl Serializer for OnlyErrors {
+impl Serializer for VariantName<'_> {
     type Ok = ();
     type Error = fmt::Error;
     type SerializeSeq = Impossible<(), fmt::Error>;
@@ -54,31 +57,84 @@ impl Serializer for OnlyErrors {
         serialize_seq(Option<usize>) -> SerializeSeq,
         serialize_tuple(usize) -> SerializeTuple,
         serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
-        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> SerializeTupleVariant,
         serialize_map(Option<usize>) -> SerializeMap,
         serialize_struct(&'static str, usize) -> SerializeStruct,
-        serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
     );
 
-    fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), fmt::Error> {
-        Err(fmt::Error)
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> fmt::Result {
+        value.serialize(self)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(
-        self,
-        _: &'static str,
-        _: &T,
-    ) -> Result<(), fmt::Error> {
-        Err(fmt::Error)
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> fmt::Result {
+        value.serialize(self)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        name: &'static str,
+        _: &str,
         _: u32,
         variant: &'static str,
         _: &T,
-    ) -> Result<(), fmt::Error> {
-        if (name, variant) == ("Result", "Err") { Ok(()) } else { Err(fmt::Error) }
+    ) -> fmt::Result {
+        *self.0 = variant;
+        Ok(())
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Self::SerializeTupleVariant, fmt::Error> {
+        *self.0 = variant;
+        Err(fmt::Error)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        name: &'static str,
+        index: u32,
+        variant: &'static str,
+        length: usize,
+    ) -> Result<Self::SerializeStructVariant, fmt::Error> {
+        self.serialize_tuple_variant(name, index, variant, length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::reply::ERROR_PREFIX;
+
+    #[derive(Serialize)]
+    struct Wrapped(Result<u8, u8>);
+
+    #[derive(Serialize)]
+    enum Own {
+        Done(Result<u8, u8>),
+        Err { code: u8 },
+    }
+
+    #[track_caller]
+    fn check(reply: impl Serialize, is_expected: bool) {
+        assert_eq!(is_error(&reply), is_expected);
+        assert_eq!(rmp_serde::to_vec_named(&reply).unwrap().starts_with(ERROR_PREFIX), is_expected);
+    }
+
+    // Goal: exactly those replies are undone that become dead letters. Otherwise the retry of a
+    // letter would apply its command twice.
+    #[test]
+    fn errors_are_told_as_their_encodings_are() {
+        let (ok, error) = (Ok::<u8, u8>(1), Err::<u8, u8>(1));
+        check(error, true);
+        check(Some(error), true);
+        check(Wrapped(error), true);
+        check(Own::Err { code: 1 }, true);
+        check(ok, false);
+        check(Some(ok), false);
+        check(None::<u8>, false);
+        check(Own::Done(error), false);
+        check([error], false);
     }
 }

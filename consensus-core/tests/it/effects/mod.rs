@@ -194,14 +194,15 @@ pub(crate) fn transaction_has_effects_only_at_its_commit() {
     assert!(node.tables().timers().is_empty() && node.tables().outbox().is_empty());
 }
 
-// Goal: effects stay after a panic, as changes do. A repeat with the same key has none.
+// Goal: a command that panics has no effects, and neither has a repeat with the same key.
 #[test]
 fn repeat_has_no_effects() {
     let mut node = Node::new(1);
     for _ in 0..2 {
         node.call(Ask::Keyed { key: "k".into(), command: command("a", [Emit(1), Panic]) });
+        node.call(Ask::Keyed { key: "l".into(), command: command("a", [Emit(2)]) });
     }
-    assert_eq!((node.results.len(), node.tables().events().len()), (2, 1));
+    assert_eq!((node.results.len(), node.tables().events().len()), (4, 1));
 }
 
 // Goal: by a command or from outside. A refused command creates no key, but did before the raise.

@@ -432,7 +432,7 @@ impl ReplicaHost {
         };
         // If the update went on before that is over, no replica might be able to answer lookups.
         let is_reindexing = !report.building_indexes.is_empty()
-            && self.replica().has_unconverted_states()
+            && (self.replica().has_unconverted_states() || self.replica().is_replacing_index())
             && !KnownBug::ReadyBeforeReindexing.is_back();
         let status = &self.context.group_status;
         *lock(&status.storage) = Some(report);

@@ -205,6 +205,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.stored_states().map(|states| states.indexes.unbuilt()).unwrap_or_default()
     }
 
+    /// Returns whether an index is being built anew because its method has changed.
+    pub fn is_replacing_index(&self) -> bool {
+        self.stored_states().is_some_and(|states| states.indexes.is_replacing_index())
+    }
+
     /// Returns whether some rows may still have the encoding of another version of the program.
     pub fn has_unconverted_states(&self) -> bool {
         self.stored_states().is_some_and(|states| states.summary.unconverted_from.is_some())

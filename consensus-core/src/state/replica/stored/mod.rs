@@ -201,7 +201,9 @@ impl StoredStates {
         // Without all its steps, the state would have to be copied for each command.
         let lacks_steps = state.changes > state.steps.count() && self.records_steps;
         state.changes += 1;
-        if lacks_steps || state.changes * BYTES_PER_COMMAND >= state.row_bytes.unwrap_or(0) {
+        // The steps must not take more memory than the state, since only that is counted.
+        let pending_bytes = state.steps.bytes().max(state.changes * BYTES_PER_COMMAND);
+        if lacks_steps || pending_bytes >= state.row_bytes.unwrap_or(0) {
             // The next checkpoint reports an error, unless a command repairs the state before.
             self.store(key, state).ok();
         } else {

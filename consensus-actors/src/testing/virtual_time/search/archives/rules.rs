@@ -113,7 +113,12 @@ fn point_waits_for_transactions() {
                 .values()
                 .all(|group| group.status().leader != Some(host.shared().id))
         };
-        let coordinator = hosts.iter().rfind(leads_nothing).unwrap();
+        // Without the node that it reads from, the archiver would pause until the doubt is over.
+        let point = station.archive().read_point(&station.await_point().await).unwrap();
+        let is_source =
+            |host: &Host| point.tracks.values().any(|track| track.source.number() == host.id);
+        let coordinator =
+            hosts.iter().filter(leads_nothing).rfind(|host| !is_source(host)).unwrap();
         let pay =
             async || transfer(&service, &coordinator.handles.families, &mut Random::new(1)).await;
         // This opens the sessions, so that the next entries are those of a transaction.

@@ -156,14 +156,15 @@ async fn call_order(service: &Service, name: &str) {
 }
 
 // Goal: a node learns the releases of its peers although it hosts a group long after its start.
-// Method: it restarts with the same release, so the peers have no reason to report theirs again.
+// Method: it crashes and has the same release, so the peers have no reason to report theirs again.
 #[test]
 fn late_group_knows_the_releases_of_its_peers() {
     run(Plan::lean(3), async |service, _| {
         host_old_order(&service).await;
         update_order(&service, 1).await;
         sleep(Duration::from_secs(3)).await;
-        service.reconfigure(1, |_| {}).await;
+        service.machines.crash(1, false);
+        service.restart(1);
         sleep(Duration::from_secs(3)).await;
         let hosted = on_node(&service, 1, async |node| node.host::<Order>(ORDER).await);
         hosted.await.expect("the release reads the data");
