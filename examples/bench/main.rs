@@ -21,6 +21,7 @@ mod memory;
 mod mode;
 mod overload;
 mod pbft;
+mod refusals;
 mod remote;
 mod replica;
 mod report;

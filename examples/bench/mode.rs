@@ -8,7 +8,7 @@ use crate::{
     decide, durable, effects, eventual, floor, growth,
     load::VALUE_BYTES,
     map::Level,
-    memory, overload, pbft, remote, replica,
+    memory, overload, pbft, refusals, remote, replica,
     report::Report,
     sagas, threads,
     transfers::{self, Accounts},
@@ -39,6 +39,8 @@ pub(crate) enum Mode {
     Events,
     /// A million timers that are due at once, and five million that wait
     Timers,
+    /// Commands that succeed and that are refused, on one state with 100,000 entries
+    Refusals,
     /// Values of 1 KiB
     #[value(name = "payload-1k")]
     Payload1K,
@@ -94,7 +96,7 @@ impl Mode {
             Self::Overload => &[128],
             Self::Groups100 => &[10],
             Self::Threads => &[1024],
-            Self::Replica => &[1, 64],
+            Self::Replica | Self::Refusals => &[1, 64],
             Self::Sagas | Self::SagasAlone | Self::Transfers | Self::TransfersSkewed => {
                 &[1, 64, 256]
             }
@@ -160,6 +162,7 @@ impl Mode {
             Self::Durable => report.add(durable::puts(setup, "durable", VALUE_BYTES)?),
             Self::Events => effects::events(setup, report)?,
             Self::Timers => effects::timers(setup, report)?,
+            Self::Refusals => refusals::measure(setup, report)?,
             Self::Pbft => pbft::measure(setup, report)?,
             Self::DurableRemote => report.add(remote::puts(setup)?),
             Self::ReadLinearizable => {
