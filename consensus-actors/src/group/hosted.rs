@@ -246,8 +246,8 @@ impl Group {
         match self.kind.state.is_key.zip(call.state) {
             Some((is_key, key)) if !is_key(key) => {
                 let message = format!(
-                    "{key:?} is not a key of this family; write it exactly as the program prints \
-                     it, such as 7 instead of 007"
+                    "{key:?} is not a key of this family; it must be a value of the key's type, \
+                     written as the program prints it, such as 7 instead of 007"
                 );
                 Err(Error::new(Code::InvalidArgument, message))
             }

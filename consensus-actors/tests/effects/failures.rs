@@ -80,13 +80,14 @@ async fn failed_timer_becomes_a_dead_letter() {
         loop {
             let page: Value = ureq::get(&url).call().unwrap().body_mut().read_json().unwrap();
             if let Some(letter) = page["items"].get(0) {
-                return letter.to_string();
+                return letter.clone();
             }
             tokio::task::yield_now().await;
         }
     })
     .await;
-    assert!(letter.contains("not covered"), "{letter}");
+    assert!(letter["name"].to_string().contains("not covered"), "{letter}");
+    assert_eq!(letter["period_ms"], Value::Null);
     assert_eq!(book.first_two().await.unwrap(), (100, 100));
 
     book.transfer(1, 0, 50).await.unwrap().unwrap();

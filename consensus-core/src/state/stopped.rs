@@ -94,7 +94,7 @@ pub enum StopReason {
     /// This program would lose or misread the group's data.
     #[error(
         "this release is not safe for the group's data, and has changed nothing. Go back to the \
-         previous release, and mend this one; `dev` can take a new --data instead: {0}"
+         previous release, or in development use new data. The changes: {0}"
     )]
     UnsafeChange(String),
 }

@@ -196,6 +196,10 @@ fn fix_for_stop(reason: &str) -> &'static str {
         || reason.ends_with(AWAITS_PEER)
     {
         "check its disk, and wait until a peer has sent the data; if no peer has it, `backup restore`"
+    } else if reason.contains("its state differs from that of") && reason.contains("repair") {
+        "`replicas compare GROUP` lists the keys; choose the node that is right, and run `replicas repair GROUP --from NODE`"
+    } else if reason.contains("SHA-256") {
+        "`serve` with the build that the reason names; see docs/releases.md#what-the-cluster-checks"
     } else {
         "`serve` with a release that can read the group's data"
     }

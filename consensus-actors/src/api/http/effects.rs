@@ -90,7 +90,8 @@ fn describe(group: GroupId, item: &Item) -> ListedItem {
         key: item.key_text().into_owned(),
         name,
         time_ms: item.time().0,
-        period_ms: item.period(),
+        // In the letter of a timer, the period stands for the timer's name.
+        period_ms: item.period().filter(|_| item.kind() != Kind::DeadLetter),
         value: to_value(item.value()).unwrap_or_default(),
     }
 }

@@ -252,7 +252,7 @@ impl Error {
             Rejection::NotYet => (
                 Code::NotYet,
                 "the command writes to a field that the group's version lacks, and has changed \
-                 nothing; call again when all members run this release",
+                 nothing; call again when all members run this release, without `version_max`",
             ),
             Rejection::Malformed => (
                 Code::InvalidArgument,

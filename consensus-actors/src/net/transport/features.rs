@@ -51,10 +51,12 @@ pub(crate) enum Feature {
     Erasure,
     /// The node keeps entries for an archiver, and the time of the last backup.
     Archives,
+    /// The node's replicas apply claims, and undo the commands that fail.
+    Claims,
 }
 
 impl Feature {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -74,6 +76,7 @@ impl Feature {
         Self::Quorums,
         Self::Erasure,
         Self::Archives,
+        Self::Claims,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -97,6 +100,7 @@ impl Feature {
             Self::Quorums => "quorums",
             Self::Erasure => "erasure",
             Self::Archives => "archives",
+            Self::Claims => "claims",
         }
     }
 
@@ -120,6 +124,7 @@ impl Feature {
             | Self::SkippedEpochs
             | Self::Erasure
             | Self::Archives => 8,
+            Self::Claims => 9,
         }
     }
 

@@ -27,6 +27,10 @@ use crate::{
     },
 };
 
+/// How often a process passes its leadership back to the previous build. Without a limit, a node
+/// that leads by its priority would do so for as long as the builds differ.
+const HAND_BACKS_MAX: u8 = 5;
+
 #[derive(Default)]
 pub(super) struct Claims {
     review: Review,
@@ -44,6 +48,9 @@ pub(super) struct Claims {
     not_before: Time,
     /// Whether the last claim is this leader's. Until then, it may not know the log's authority.
     is_established: bool,
+    /// How often this process has tried to pass its leadership back, and whether in this term.
+    hand_backs: u8,
+    has_tried_hand_back: bool,
     /// Whether the node shuts down, and has tried to hand over to a peer with its build.
     has_chosen_successor: bool,
     /// Whether the node shuts down, and takes no further commands.
@@ -195,6 +202,9 @@ impl<C, R> Server<C, R> {
 
     /// Queues a claim. Returns false if another node must confirm the results.
     fn claim(&mut self, now: Now<'_>) -> bool {
+        if self.hand_back(now) {
+            return false;
+        }
         let mut receipt = None;
         if self.replica.is_unconfirmed() {
             receipt = self.confirm_results(now);
@@ -218,6 +228,20 @@ impl<C, R> Server<C, R> {
         self.unsent.submissions.push(Submission { ticket, command: entry });
         self.claims.claim_in_flight = Some(ticket);
         self.claims.lost_at = now.time + self.config.timeouts.retry_after;
+        true
+    }
+
+    /// Lets the previous build go on leading, so that a careless release stops its own first node,
+    /// and not all the others. Returns false if this node must lead.
+    fn hand_back(&mut self, now: Now<'_>) -> bool {
+        if self.claims.has_tried_hand_back || self.claims.hand_backs >= HAND_BACKS_MAX {
+            return false;
+        }
+        let Some(voter) = self.voter_with_previous_build(now) else { return false };
+        self.transfer(Some(voter));
+        self.claims.hand_backs += 1;
+        self.claims.has_tried_hand_back = true;
+        self.claims.not_before = now.time + self.config.timeouts.retry_after;
         true
     }
 
@@ -299,6 +323,7 @@ impl<C, R> Server<C, R> {
     pub(super) fn drop_claims(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         self.forget_claim();
         self.claims.is_established = false;
+        self.claims.has_tried_hand_back = false;
         self.refuse_held_entries(now, &SubmitError::NotLeader { leader: self.other_leader() }, out);
     }
 

@@ -48,7 +48,8 @@ struct Peers {
     is_any_other_schema: bool,
     /// Whether one is up, and its release is still expected.
     is_any_unheard: bool,
-    /// The lowest version of the program among those that are up and have not stopped.
+    /// The lowest version of the program among those that are up. One that has stopped counts too,
+    /// or it would stop again after each snapshot.
     oldest_program: Option<u32>,
 }
 
@@ -133,7 +134,7 @@ impl<C, R> Server<C, R> {
             let is_replaced = release.is_leaving && (is_up || !has_waited(RETURN_WAIT));
             peers.is_any_other_schema |= release.schema_hash != own.schema_hash;
             peers.may_differ |= is_replaced || (is_up && is_other_build);
-            if is_up && !release.is_stopped() {
+            if is_up {
                 let program = release.versions().program;
                 peers.oldest_program = Some(peers.oldest_program.unwrap_or(program).min(program));
             }
@@ -192,6 +193,17 @@ impl<C, R> Server<C, R> {
             staying.into_iter().partition(|(_, release)| release.runs_commands_like(own));
         let (successor, _) = same.first()?;
         (!other.is_empty() && !self.config.is_leaderless).then_some(*successor)
+    }
+
+    /// Returns a voter with the build that has led so far, if this node has another one.
+    pub(super) fn voter_with_previous_build(&self, now: Now<'_>) -> Option<NodeId> {
+        let previous =
+            self.replica.claimed_by().filter(|build| Some(*build) != self.own_build())?;
+        let can_lead = |(_, release): &(NodeId, &Release)| {
+            release.build == Some(previous) && !release.is_leaving
+        };
+        let (voter, _) = self.running_voters(now).into_iter().find(can_lead)?;
+        (!self.config.is_leaderless && self.trusts_peers()).then_some(voter)
     }
 
     /// Returns whether the group has never been raised. A region may have come from an older one.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Definition, Indexes, entries::Entries, tables::Source};
+use super::{Definition, Indexes, KEY_ORDER, entries::Entries, tables::Source};
 use crate::state::{
     rows::{RowTable, Rows, TableId},
     scan::successor,
@@ -22,7 +22,7 @@ pub(crate) struct StoredIndexes {
     pub(super) numbers: Vec<u32>,
     pub(super) next_number: u32,
     pub(super) obsolete: Vec<Obsolete>,
-    /// The names of the indexes that are built anew because their methods have changed.
+    /// The names of the indexes that are built anew, although the previous release could answer.
     edited: Vec<&'static str>,
     form: u32,
     all_entries: RowTable,
@@ -90,7 +90,9 @@ impl StoredIndexes {
                     let is_same_index = saved.name.split(' ').next() == Some(name);
                     is_same_index && saved.version == version && saved.is_sound
                 };
-                edited.extend(head.saved.iter().any(is_former).then_some(name));
+                // Release 0.1.4 has scanned integer keys without an index.
+                let was_usable = head.saved.iter().any(is_former) || name == KEY_ORDER.name;
+                edited.extend(was_usable.then_some(name));
                 table.unbuilt_from = Some(String::new());
                 head.next_number += 1;
                 head.next_number - 1

@@ -205,7 +205,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.stored_states().map(|states| states.indexes.unbuilt()).unwrap_or_default()
     }
 
-    /// Returns whether an index is being built anew because its method has changed.
+    /// Returns whether an index is being built whose lookups the previous release could answer.
     pub fn is_replacing_index(&self) -> bool {
         self.stored_states().is_some_and(|states| states.indexes.is_replacing_index())
     }

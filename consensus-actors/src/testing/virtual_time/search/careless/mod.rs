@@ -4,6 +4,7 @@
 
 mod payers;
 pub(super) mod program;
+mod scenarios;
 
 use std::{rc::Rc, time::Duration};
 

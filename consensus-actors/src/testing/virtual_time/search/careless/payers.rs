@@ -88,7 +88,7 @@ impl Payers {
         }
     }
 
-    async fn pay(&self, host: &Host, command: &str) {
+    pub(super) async fn pay(&self, host: &Host, command: &str) {
         self.last_id.update(|id| id + 1);
         let id = self.last_id.get();
         let ask = Ask::Command(on_purse(command, id));

@@ -37,7 +37,7 @@ pub(super) async fn add_name_once(host: &Host, name: u64) -> Result<Standing> {
 
 impl Service {
     #[track_caller]
-    pub(super) fn running(&self, node: u64) -> Host {
+    pub(in super::super) fn running(&self, node: u64) -> Host {
         self.host(node).expect("the node is running")
     }
 
