@@ -575,8 +575,20 @@ fn outer_type(of: &str) -> &str {
     of.split("::").next().unwrap_or(of)
 }
 
-/// Tells whether the type `new` can hold all numbers of the type `old`.
+/// Tells whether two types differ only in numbers that `new` has more room for, as in `[u32]` and
+/// `[u64]`.
 fn is_wider(old: &str, new: &str) -> bool {
+    let is_mark = |character: char| !character.is_alphanumeric() && character != '_';
+    // A collection of `u8` may be stored as bytes.
+    let is_collection = old.contains(is_mark);
+    let fits = |(old, new): (&str, &str)| {
+        old == new || (is_wider_number(old, new) && !(is_collection && old == "u8"))
+    };
+    old.matches(is_mark).eq(new.matches(is_mark))
+        && old.split(is_mark).zip(new.split(is_mark)).all(fits)
+}
+
+fn is_wider_number(old: &str, new: &str) -> bool {
     let bits = |kind: &str, sign: char| kind.strip_prefix(sign)?.parse::<u32>().ok();
     match (bits(old, 'u'), bits(new, 'u'), bits(old, 'i'), bits(new, 'i')) {
         (Some(old), Some(new), _, _) | (_, _, Some(old), Some(new)) => old < new,

@@ -195,12 +195,14 @@ impl<C, R> Server<C, R> {
         (!other.is_empty() && !self.config.is_leaderless).then_some(*successor)
     }
 
-    /// Returns a voter with the build that has led so far, if this node has another one.
+    /// Returns a voter with the build that has led so far, if this node has another one. A later
+    /// version of the program does not count, since it may pass the leadership on to this one.
     pub(super) fn voter_with_previous_build(&self, now: Now<'_>) -> Option<NodeId> {
         let previous =
             self.replica.claimed_by().filter(|build| Some(*build) != self.own_build())?;
         let can_lead = |(_, release): &(NodeId, &Release)| {
-            release.build == Some(previous) && !release.is_leaving
+            let is_later = release.versions().program > self.replica.program().version();
+            release.build == Some(previous) && !is_later && !release.is_leaving
         };
         let (voter, _) = self.running_voters(now).into_iter().find(can_lead)?;
         (!self.config.is_leaderless && self.trusts_peers()).then_some(voter)

@@ -52,7 +52,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
         let reply_start = out.len();
         let result = self.run_command(commands, command, out);
-        let reply = result.map(|()| out.get(reply_start..).unwrap_or_default());
+        let reply = match result {
+            // A dropped reply is still compared with that of the earlier release.
+            Ok(()) | Err(Rejection::ReplyDropped) => Ok(out.get(reply_start..).unwrap_or_default()),
+            Err(rejection) => Err(rejection),
+        };
         if self.awaits_receipts() {
             self.note_result(command, reply.ok());
         }
@@ -103,7 +107,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     }
                     self.refused_field = Some(field);
                 }
-                None => self.note_lost_write(field),
+                None => {
+                    self.note_lost_write(field);
+                    // The reply may promise what is lost, so no repeat of the call must get it.
+                    if self.awaits_receipts() {
+                        result = result.and(Err(Rejection::ReplyDropped));
+                    }
+                }
             }
         }
         self.spares.has_failure |= cx.failure.is_some();

@@ -488,6 +488,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 fn refusal_in(reply: Reply) -> Option<Bytes> {
     match reply {
         Ok(reply) if !reply.starts_with(ERROR_PREFIX) => None,
+        Err(Rejection::ReplyDropped) => None,
         Ok(reply) if reply.len() <= REFUSAL_BYTES_MAX => Some(reply),
         Ok(_) | Err(Rejection::ReplyTooLarge) => {
             Some(to_compact("a reply that is too long to be kept"))
