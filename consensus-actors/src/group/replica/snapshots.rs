@@ -303,7 +303,8 @@ impl ReplicaHost {
 
     /// Answers a caller as soon as a restart would begin with its snapshot.
     fn answer_once_recorded(&self, waiter: oneshot::Sender<Result<Saved>>, saved: Saved) {
-        let index = saved.id.index;
+        // A replica on disk loads its last checkpoint, if the journal names any.
+        let index = if self.on_disk.is_some() { Index(1) } else { saved.id.index };
         let done: Box<dyn FnOnce(bool) + Send> = Box::new(move |is_recorded| {
             let message =
                 "the journal has not recorded the snapshot; check the disk, and try again";
@@ -314,9 +315,8 @@ impl ReplicaHost {
             };
             waiter.send(result).ok();
         });
-        // A replica on disk loads its last checkpoint in any case. Under PBFT a quorum chooses the
-        // snapshot, and may never agree on this one.
-        let needs_record = self.on_disk.is_none() && self.server.config().faulty_max.is_none();
+        // Under PBFT a quorum chooses the snapshot, and may never agree on this one.
+        let needs_record = self.server.config().faulty_max.is_none();
         if needs_record && !KnownBug::SnapshotAnsweredUnrecorded.is_back() {
             self.context.archive.do_send(AwaitRecord { group: self.context.storage, index, done });
         } else {

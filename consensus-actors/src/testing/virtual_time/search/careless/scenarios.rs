@@ -60,3 +60,19 @@ fn previous_release_returns_under_traffic() {
         payers.finish(&service).await;
     });
 }
+
+// Goal: the first checkpoint of a family on disk counts, although the node ends right after it.
+#[test]
+fn only_node_on_disk_is_updated_after_a_crash() {
+    let next_release = Some(Change::Harmless);
+    let plan = Plan { next_release, storage_memory: Some(1 << 20), ..Plan::lean(1) };
+    run(plan, async move |service, mut random| {
+        let payers = Payers::start(&service, &mut random).await;
+        service.machines.crash(1, false);
+        for release in [None, next_release] {
+            install(&service, 1, release).await;
+            assert!(await_ready(&service, &[1]).await, "{release:?} does not serve");
+        }
+        payers.finish(&service).await;
+    });
+}
