@@ -378,7 +378,7 @@ impl Releases {
     fn versions_of(&self, member: NodeId) -> Option<Versions> {
         let assumed = Versions { framework: self.own.versions.framework, ..Versions::FIRST };
         let reported = self.others.get(&member).map(Release::versions);
-        let reported = reported.or(self.assumes_own_framework.then_some(assumed));
+        let reported = reported.or_else(|| self.assumes_own_framework.then_some(assumed));
         if self.faulty_max == 0 {
             return reported;
         }
