@@ -32,14 +32,15 @@ class Monitoring(Case):
         kill(nodes)
         self.assertIn("not used; it had diverged", cli("recover", first.data, third.data))
 
-    def test_without_a_majority_no_replica_stops(self):
+    def test_without_a_majority_only_the_leader_serves(self):
         nodes = self.cluster(digest_every="200ms")
         for node in nodes:
             node.env["SKEW"] = str(node.id)
         start(nodes)[0].call("drift")
         for node in nodes:
             eventually(lambda node=node: 'differ in ["value"]' in node.cli("doctor", code=None))
-        self.assertEqual([node.status()["stopped"] for node in nodes], [None] * 3)
+        leader = nodes[0].status()["leader"]
+        eventually(lambda: [node.id for node in nodes if not node.status()["stopped"]] == [leader])
 
     def test_replicas_that_an_upcast_has_split_are_repaired(self):
         first, second, _ = nodes = self.cluster()

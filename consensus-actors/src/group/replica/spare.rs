@@ -69,7 +69,7 @@ pub(crate) struct SpareCopies {
     undo_time: Option<(Instant, Duration)>,
 }
 
-/// The copies, and the steps that they have yet to run. Whoever runs steps holds `states`.
+/// The copies, and the steps that they have yet to run. The thread that runs steps holds `states`.
 struct Copies {
     states: Mutex<Box<dyn AnyState>>,
     queue: Mutex<VecDeque<Steps>>,

@@ -24,7 +24,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.history.authority
     }
 
-    /// Returns whether the state has results that no receipt has confirmed. Nobody must see it.
+    /// Returns whether the state has results that no receipt has confirmed. No caller may see it.
     #[inline]
     pub fn is_unconfirmed(&self) -> bool {
         self.history.unconfirmed.entries > 0

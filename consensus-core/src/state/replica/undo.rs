@@ -7,15 +7,19 @@
 use std::{collections::BTreeSet, fmt};
 
 use super::{AnyState, Replica};
-use crate::state::{
-    items::Arrival,
-    request::split_key,
-    secret::Secret,
-    state_machine::{Cx, Undo},
-    transaction::Position,
+use crate::{
+    base::time::WallTime,
+    state::{
+        items::Arrival,
+        request::split_key,
+        secret::Secret,
+        state_machine::{Cx, Undo},
+        transaction::Position,
+    },
 };
 
-/// The host measures the copy of a state for one in so many commands.
+/// The host measures the copy of a state for one in so many commands, and for the first one of each
+/// millisecond. A single command may have made the state too large for the memory that is left.
 const COMMANDS_PER_MEASUREMENT: u64 = 16;
 
 /// A second copy of the states that take long to copy. A single state has the empty key.
@@ -109,6 +113,7 @@ pub(super) struct Spares {
     keys: BTreeSet<String>,
     /// The number of commands on states without one.
     uncovered_commands: u64,
+    measured_at: WallTime,
     /// Whether no command of the present entry fails, as another replica has found.
     is_success_known: bool,
     /// Whether a command of the last entry has failed.
@@ -131,16 +136,17 @@ impl fmt::Debug for Spares {
 impl Spares {
     /// Returns whether the state of a key has a copy. Now and then, it makes one if that pays.
     #[inline]
-    fn covers(&mut self, states: &dyn AnyState, key: &str) -> bool {
+    fn covers(&mut self, states: &dyn AnyState, key: &str, now: WallTime) -> bool {
         if !self.keys.is_empty() && self.keys.contains(key) {
             return true;
         }
         // The product scatters the measurements, so that no pattern of keys escapes them.
         let scattered = self.uncovered_commands.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.uncovered_commands += 1;
-        if scattered > u64::MAX / COMMANDS_PER_MEASUREMENT {
+        if scattered > u64::MAX / COMMANDS_PER_MEASUREMENT && now == self.measured_at {
             return false;
         }
+        self.measured_at = now;
         let is_stored = !states.state_type().is_family || states.contains(key);
         let is_added =
             is_stored && self.host.as_mut().is_some_and(|host| host.add_if_large(states, key));
@@ -217,7 +223,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         let has_base = match self.stored_states() {
             Some(states) => states.can_rebuild(key),
-            None => self.spares.covers(self.machine.erased(), key),
+            None => self.spares.covers(self.machine.erased(), key, self.now),
         };
         if has_base { Undo::ByReplica } else { Undo::FromCopy }
     }
