@@ -66,6 +66,13 @@ impl Memory {
         self.free >= self.used + self.used / 4
     }
 
+    /// Returns whether a lasting copy of the state would leave room for a temporary one.
+    pub(crate) fn has_room_for_two_copies(mut self) -> bool {
+        self.free = self.free.saturating_sub(self.used);
+        self.used *= 2;
+        self.has_room_for_copy()
+    }
+
     /// Returns whether the process should give up what it can do without.
     pub(crate) fn is_scarce(self) -> bool {
         self.free < self.used / 4

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::{
     base::sync::lock,
-    surroundings::{DiskPath, FileCursor, Platform, Workers, disk::Open},
+    surroundings::{DiskPath, FileCursor, Memory, Platform, Workers, disk::Open},
 };
 
 /// A state that takes longer to copy gets a spare. In a family, each spare also costs memory, and a
@@ -63,8 +63,8 @@ pub(crate) struct SpareCopies {
     /// The steps that the worker has not got, or all that follow the file.
     steps: Steps,
     first_step_at: Instant,
-    /// When the memory was last looked at, and whether it had room for a copy.
-    room: Option<(Instant, bool)>,
+    /// When the memory was last looked at, and what it was.
+    memory: Option<(Instant, Memory)>,
     /// Since when the time for failures is summed up, and the sum; `None` after the warning.
     undo_time: Option<(Instant, Duration)>,
 }
@@ -103,7 +103,7 @@ impl SpareCopies {
             file: None,
             steps: Steps::default(),
             first_step_at: now,
-            room: None,
+            memory: None,
             undo_time: Some((now, Duration::ZERO)),
         })
     }
@@ -118,22 +118,17 @@ impl SpareCopies {
         Some((copies, length))
     }
 
+    /// Returns the memory of the process, unless it is not limited.
+    fn memory(&mut self) -> Option<Memory> {
+        self.scratch.as_ref()?;
+        self.memory.take_if(|(read_at, _)| read_at.elapsed() >= MEMORY_CHECK_EVERY);
+        Some(self.memory.get_or_insert_with(|| (Instant::now(), self.platform.memory())).1)
+    }
+
     fn has_room(&mut self) -> bool {
-        if self.scratch.is_none() {
-            return true;
-        }
-        self.room.take_if(|(read_at, _)| read_at.elapsed() >= MEMORY_CHECK_EVERY);
-        let read = || {
-            let memory = self.platform.memory();
-            // The copies that exist are part of what is used.
-            let has_room = if self.copies.is_some() {
-                !memory.is_scarce()
-            } else {
-                memory.has_room_for_copy()
-            };
-            (Instant::now(), has_room)
-        };
-        self.room.get_or_insert_with(read).1
+        let Some(memory) = self.memory() else { return true };
+        // The copies that exist are part of what is used.
+        if self.copies.is_some() { !memory.is_scarce() } else { memory.has_room_for_copy() }
     }
 
     /// Returns a copy of a state, if that takes long to make.
@@ -151,6 +146,12 @@ impl SpareCopies {
             }
         }
         None
+    }
+
+    /// Returns whether the file has been written.
+    fn keep_in_file(&mut self, state: &dyn AnyState) -> bool {
+        self.file = self.scratch.as_ref().and_then(|path| Self::write_file(state, path).ok());
+        self.file.is_some()
     }
 
     fn write_file(state: &dyn AnyState, path: &DiskPath) -> io::Result<FileCursor> {
@@ -194,19 +195,31 @@ impl SpareCopies {
     }
 }
 
+fn is_large_single_state(states: &dyn AnyState) -> bool {
+    !states.is_family()
+        && states.write_to(&mut vec![0; SMALL_BYTES].as_mut_slice(), Nils::Ignored).is_err()
+}
+
 impl Spare for SpareCopies {
     fn add_if_large(&mut self, states: &dyn AnyState, key: &str) -> bool {
+        // The spare of a single state must not take the room that its snapshots need.
+        let is_tight = self.memory().is_some_and(|memory| !memory.has_room_for_two_copies());
+        if is_tight && is_large_single_state(states) {
+            return self.keep_in_file(states);
+        }
         if !self.has_room() {
-            let is_small =
-                || states.write_to(&mut vec![0; SMALL_BYTES].as_mut_slice(), Nils::Ignored).is_ok();
-            let Some(path) = self.scratch.as_ref().filter(|_| !states.is_family() && !is_small())
-            else {
-                return false;
-            };
-            self.file = Self::write_file(states, path).ok();
-            return self.file.is_some();
+            return false;
         }
         let Some(mut copy) = self.copy_if_slow(states, key) else { return false };
+        if !states.is_family() {
+            // The state may have grown since the last look at the memory.
+            self.memory = None;
+            let is_tight = self.memory().is_some_and(|memory| !memory.has_room_for_copy());
+            if is_tight && is_large_single_state(states) {
+                drop(copy);
+                return self.keep_in_file(states);
+            }
+        }
         match &self.copies {
             Some(copies) => lock(&copies.states).replace_state(key, &mut *copy),
             None => {
