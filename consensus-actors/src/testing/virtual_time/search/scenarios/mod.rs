@@ -329,9 +329,9 @@ fn all_founders_under_pbft_are_replaced() {
 }
 
 /// Replaces the node that leads the directory, and keeps it running until the change is done.
-fn replace_leader_of_directory(protocol: Protocol) {
-    play(Plan { protocol, work: vec![Work::Note], ..Plan::calm(4) }, async |stage| {
-        sleep(Duration::from_secs(3)).await;
+fn replace_leader_of_directory(protocol: Protocol, after: Duration) {
+    play(Plan { protocol, work: vec![Work::Note], ..Plan::calm(4) }, async move |stage| {
+        sleep(after).await;
         let node = stage.service.hosts()[0].shared();
         let status = node.directory.as_ref().and_then(|directory| directory.status());
         let leader = status.and_then(|status| status.leader).expect("the directory has a leader");
@@ -345,7 +345,7 @@ fn replace_leader_of_directory(protocol: Protocol) {
 #[test]
 fn running_leader_of_the_directory_is_replaced() {
     for protocol in [Protocol::Raft, Protocol::EPaxos, Protocol::Pbft] {
-        replace_leader_of_directory(protocol);
+        replace_leader_of_directory(protocol, Duration::from_secs(3));
     }
 }
 
@@ -353,7 +353,10 @@ fn running_leader_of_the_directory_is_replaced() {
 #[should_panic(expected = "a change of members")]
 fn replacement_hangs_if_the_removed_node_keeps_leading() {
     KnownBug::put_back(Some(KnownBug::RemovedNodeLeadsDirectory));
-    replace_leader_of_directory(Protocol::Pbft);
+    // The hang needs one order of two messages, which not every moment brings.
+    for after_ms in (1_000..5_000).step_by(330) {
+        replace_leader_of_directory(Protocol::Pbft, Duration::from_millis(after_ms));
+    }
 }
 
 // Goal: a cluster with regions under Zab and a group under EPaxos outlives all its first nodes.
