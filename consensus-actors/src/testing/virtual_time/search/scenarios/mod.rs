@@ -353,8 +353,8 @@ fn running_leader_of_the_directory_is_replaced() {
 #[should_panic(expected = "a change of members")]
 fn replacement_hangs_if_the_removed_node_keeps_leading() {
     KnownBug::put_back(Some(KnownBug::RemovedNodeLeadsDirectory));
-    // The hang needs one order of two messages, which not every moment brings.
-    for after_ms in (1_000..5_000).step_by(330) {
+    // The hang depends on the order of messages, so several moments are tried.
+    for after_ms in (2_000..9_000).step_by(470) {
         replace_leader_of_directory(Protocol::Pbft, Duration::from_millis(after_ms));
     }
 }
