@@ -64,7 +64,7 @@ pub use crate::{
             key::yielding,
             scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
         },
-        undo::is_error,
+        undo::is_error_of_result,
     },
 };
 use crate::{

@@ -319,7 +319,7 @@ impl<T, E> ReplyOfOtherType<'_, Result<T, E>> {
     }
 }
 
-pub use consensus_core::internal::is_error;
+pub use consensus_core::internal::is_error_of_result;
 
 /// Implemented for no type, so that the compiler reports this message.
 #[diagnostic::on_unimplemented(
@@ -338,7 +338,7 @@ pub trait RefusesIfError {
 
 impl<R: Serialize> RefusesIfError for ReplyOfOtherType<'_, R> {
     fn refuses(self) -> bool {
-        is_error(self.0)
+        is_error_of_result(self.0)
     }
 }
 

@@ -94,7 +94,7 @@ impl<'a> Context<'a> {
         let private = &self.private;
         let call = self.call_on(&quote!(__state), operation);
         let cx = if operation.takes_cx { quote!(cx) } else { quote!(_) };
-        quote!(cx.atomically(self, #since, |__state, #cx| #call, #private::is_error))
+        quote!(cx.atomically(self, #since, |__state, #cx| #call, #private::is_error_of_result))
     }
 
     fn call_on(&self, receiver: &TokenStream, operation: &Operation<'_>) -> TokenStream {

@@ -4,15 +4,23 @@ use std::fmt;
 
 use serde::{Serialize, Serializer, ser::Impossible};
 
-/// Returns whether a reply is the `Err` of a `Result`, however its type is written. An `Option` or
-/// a struct with one unnamed field around a `Result` counts too, since it is encoded like that.
+/// Returns whether a reply is encoded like the `Err` of a `Result`, and so becomes a dead letter.
+/// That holds for a variant `Err` of any enum, also in an `Option` or a struct with one unnamed field.
 #[inline]
-pub fn is_error<R: Serialize>(reply: &R) -> bool {
-    reply.serialize(OnlyErrors).is_ok()
+pub(crate) fn is_error<R: Serialize>(reply: &R) -> bool {
+    reply.serialize(OnlyErrors { of_enum: None }).is_ok()
 }
 
-/// A serializer that accepts the `Err` of a `Result`, and refuses all other values.
-struct OnlyErrors;
+/// Does the same, but only for the enum `Result`.
+#[inline]
+pub fn is_error_of_result<R: Serialize>(reply: &R) -> bool {
+    reply.serialize(OnlyErrors { of_enum: Some("Result") }).is_ok()
+}
+
+/// A serializer that accepts a variant `Err`, and refuses all other values.
+struct OnlyErrors {
+    of_enum: Option<&'static str>,
+}
 
 macro_rules! refuse {
     ($($method:ident($($kind:ty),*) -> $accepted:ident),* $(,)?) => {
@@ -76,7 +84,8 @@ impl Serializer for OnlyErrors {
         variant: &'static str,
         _: &T,
     ) -> fmt::Result {
-        if (name, variant) == ("Result", "Err") { Ok(()) } else { Err(fmt::Error) }
+        let is_wanted_enum = self.of_enum.is_none_or(|wanted| wanted == name);
+        if is_wanted_enum && variant == "Err" { Ok(()) } else { Err(fmt::Error) }
     }
 }
 
@@ -91,6 +100,7 @@ mod tests {
     #[derive(Serialize)]
     enum Own {
         Done(Result<u8, u8>),
+        Err(u8),
     }
 
     #[track_caller]
@@ -103,10 +113,12 @@ mod tests {
     // letter would apply its command twice.
     #[test]
     fn errors_are_told_as_their_encodings_are() {
-        let (ok, error) = (Ok::<u8, u8>(1), Err::<u8, u8>(1));
+        let ok = Ok::<u8, u8>(1);
+        let error = Err::<u8, u8>(1);
         check(error, true);
         check(Some(error), true);
         check(Wrapped(error), true);
+        check(Own::Err(1), true);
         check(ok, false);
         check(Some(ok), false);
         check(None::<u8>, false);

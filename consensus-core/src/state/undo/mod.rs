@@ -9,7 +9,8 @@ mod marked;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-pub use self::errors::is_error;
+pub(crate) use self::errors::is_error;
+pub use self::errors::is_error_of_result;
 use super::state_machine::{Cx, Failure, StateMachine, Undo};
 use crate::base::{
     msgpack::{Nils, write_state},
