@@ -257,6 +257,7 @@ impl<C, R> Server<C, R> {
             self.claims.not_before = now.time + self.config.timeouts.retry_after;
             return None;
         }
+        // A single command has dropped its own reply, but the calls of a transaction have not.
         let mut answers = mem::take(&mut self.claims.answers);
         for (ticket, answer) in &mut answers {
             if answer.is_ok() && self.query(*ticket).is_none() {

@@ -201,8 +201,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     }
                     Some(KeyTask::Store(_)) | None => held_key,
                 };
+                // The replies may promise what is lost, so no repeat of the call must get them.
+                let is_misleading =
+                    self.awaits_receipts() && self.transactions.has_discarded_write();
                 for key in key.iter().chain(&scoped_key) {
-                    let all = KeptReplies { of_home: replies.into(), others: others.clone() };
+                    let all = if is_misleading {
+                        KeptReplies::default()
+                    } else {
+                        KeptReplies { of_home: replies.into(), others: others.clone() }
+                    };
                     self.set_key_state(key, &KeyState::Committed(all));
                 }
             }

@@ -162,6 +162,11 @@ impl TransactionTable {
         std::mem::take(&mut self.effects)
     }
 
+    /// Returns whether the entry that was just applied has written to a new field in vain.
+    pub(crate) fn has_discarded_write(&self) -> bool {
+        self.effects.discarded_field.is_some()
+    }
+
     /// Returns the counter at which each branch was prepared.
     pub(crate) fn counters(&self) -> Vec<Option<u64>> {
         self.branches.values().map(|branch| branch.position.counter).collect()
