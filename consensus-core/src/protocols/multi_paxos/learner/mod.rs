@@ -184,7 +184,7 @@ impl Learner {
     }
 
     /// Reports the progress to the node's proposer and acceptor.
-    fn report_progress(&mut self, out: &mut Effects<Role>) {
+    pub(super) fn report_progress(&mut self, out: &mut Effects<Role>) {
         let chosen = self.chosen;
         let base = self.snapshots.durable_index();
         if self.reported == (chosen, base) || self.snapshots.is_lost() {

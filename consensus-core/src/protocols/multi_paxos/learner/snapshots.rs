@@ -209,12 +209,17 @@ impl Learner {
         }
         if replaces {
             self.snapshots.lost = false;
+            let era = self.era;
             if !self.config.has_bug(Mutant::ConfigurationNotInSnapshot) {
                 (self.era, self.membership) = configuration_of(&saved.cut);
             }
             self.restart_after(index, out);
             self.snapshots.schedule.on_snapshot(index);
             self.catch_up.progress(index, now);
+            // The node's status must show the new members before its replica counts as caught up.
+            if self.era > era {
+                self.report_progress(out);
+            }
             out.push(Effect::Snapshot(Order::Restore(saved.id)));
             self.advance(now, out);
         }
