@@ -325,6 +325,10 @@ impl Layers {
             let of_group = |group: &&str| name.applies_to.specificity(None, Some(group)).is_some();
             let is_known = known.iter().any(of_group);
             let name = name.applies_to.group_name();
+            // A region gets the settings of its family's code, and keeps them when it moves away.
+            let is_former_region = matches!(origin, Origin::Code | Origin::Attribute)
+                && family_or_own_name(name) != name;
+            let is_known = is_known || is_former_region;
             if !name.is_empty() && !is_known && others.iter().all(|(other, _)| other != name) {
                 others.push((name.to_owned(), origin.clone()));
             }
