@@ -36,10 +36,11 @@ pub(super) struct MemberReleases {
 
 impl MemberReleases {
     pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
-        let own_release = Release::of_type(replica.state_type(), replica.program())
+        let mut own_release = Release::of_type(replica.state_type(), replica.program())
             .with_key_lifetime(config.key_lifetime)
             .with_build(config.builds.as_ref().map(|builds| builds.own), replica.state_type())
             .with_framework(config.framework_version);
+        own_release.is_behind = config.is_leaderless && own_release.build.is_some();
         let known = Releases::new(own_release, config.version_max)
             .tolerating(config.faulty_max.unwrap_or(0));
         Self {
@@ -189,6 +190,15 @@ impl MemberReleases {
     pub(super) fn set_leaving(&mut self) {
         self.known.set_leaving();
         self.review_soon();
+    }
+
+    /// Notes that this node has caught up. Returns whether its peers must learn that.
+    pub(super) fn set_caught_up(&mut self) -> bool {
+        let was_behind = self.known.set_caught_up();
+        if was_behind {
+            self.review_soon();
+        }
+        was_behind
     }
 
     pub(super) fn assume_own_framework(&mut self, is_assumed: bool) {

@@ -156,14 +156,21 @@ impl<C, R> Server<C, R> {
     }
 
     /// Chooses the node whose results count in a group without a leader. The previous release keeps
-    /// that role for as long as it can, so that a careless one stops its own first node.
+    /// that role for as long as it can, so that a careless one stops its own first node. A node that
+    /// is behind comes last among its equals, since all commands would wait for it.
     fn choose_confirmer(&self, now: Now<'_>, wanted: Authority) -> Option<NodeId> {
         if !self.config.is_leaderless || wanted == Authority::Any {
             return None;
         }
         let rank = |(voter, release): &(NodeId, &Release)| {
             let is_new_build = release.build != self.replica.claimed_by();
-            (release.is_leaving, release.versions().program, is_new_build, *voter)
+            (
+                release.is_leaving,
+                release.versions().program,
+                is_new_build,
+                release.is_behind,
+                *voter,
+            )
         };
         let (first, _) = self.running_voters(now).into_iter().min_by_key(rank)?;
         (first != self.config.node).then_some(first)

@@ -77,10 +77,11 @@ pub const EPOCHS_FROM: u32 = 6;
 /// its argument. Earlier releases ignore a command that they lack, but would refuse a new field.
 const KEY_LIFETIME_NAME: &str = "#key lifetime";
 
-/// The same for the node's build and schema, and for the notice that it shuts down.
+/// The same for the node's build and schema, and for the notices that it shuts down or is behind.
 const BUILD_NAME: &str = "#build";
 const SCHEMA_NAME: &str = "#schema";
 const LEAVING_NAME: &str = "#leaving";
+const BEHIND_NAME: &str = "#behind";
 
 /// The versions, commands and fields that a node's program knows for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +100,8 @@ pub struct Release {
     pub(crate) schema_hash: Option<u64>,
     /// Whether the node shuts down. It may return with another build.
     pub(crate) is_leaving: bool,
+    /// In a group without a leader: whether the node has not caught up since its start.
+    pub(crate) is_behind: bool,
 }
 
 impl Release {
@@ -123,6 +126,7 @@ impl Release {
             build: None,
             schema_hash: None,
             is_leaving: false,
+            is_behind: false,
         }
     }
 
@@ -189,8 +193,8 @@ impl Release {
     /// Returns whether both come from one program with the same settings, whatever its nodes do.
     #[doc(hidden)]
     pub fn is_same_program(&self, other: &Self) -> bool {
-        *other
-            == Self { is_stopped: other.is_stopped, is_leaving: other.is_leaving, ..self.clone() }
+        let Self { is_stopped, is_leaving, is_behind, .. } = *other;
+        *other == Self { is_stopped, is_leaving, is_behind, ..self.clone() }
     }
 
     /// Returns the versions.
@@ -267,6 +271,11 @@ impl Releases {
 
     pub(crate) fn set_leaving(&mut self) {
         self.own.is_leaving = true;
+    }
+
+    /// Notes that this node has caught up. Returns whether its peers were told otherwise.
+    pub(crate) fn set_caught_up(&mut self) -> bool {
+        std::mem::take(&mut self.own.is_behind)
     }
 
     /// Returns the release of another node, if known.
@@ -490,6 +499,7 @@ impl Encode for Release {
             build,
             schema_hash,
             is_leaving,
+            is_behind,
         } = self;
         let mut commands = BTreeMap::clone(commands);
         if *key_lifetime != KEY_LIFETIME {
@@ -506,6 +516,9 @@ impl Encode for Release {
         }
         if *is_leaving {
             commands.insert(LEAVING_NAME.to_owned(), BTreeSet::new());
+        }
+        if *is_behind {
+            commands.insert(BEHIND_NAME.to_owned(), BTreeSet::new());
         }
         put_u32(out, versions.framework);
         put_u32(out, versions.program);
@@ -539,6 +552,7 @@ impl Decode for Release {
         let schema_hash =
             commands.remove(SCHEMA_NAME).and_then(|texts| texts.first()?.parse().ok());
         let is_leaving = commands.remove(LEAVING_NAME).is_some();
+        let is_behind = commands.remove(BEHIND_NAME).is_some();
         let commands = Arc::new(commands);
         Ok(Self {
             versions,
@@ -549,6 +563,7 @@ impl Decode for Release {
             build,
             schema_hash,
             is_leaving,
+            is_behind,
         })
     }
 }

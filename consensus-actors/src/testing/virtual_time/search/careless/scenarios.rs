@@ -45,7 +45,8 @@ fn previous_release_returns_under_traffic() {
             install(&service, node, Some(Change::EarlyField)).await;
             assert!(await_ready(&service, &[node]).await);
         }
-        let (busy_payers, host) = (Rc::clone(&payers), service.running(1));
+        let busy_payers = Rc::clone(&payers);
+        let host = service.running(1);
         let traffic = spawn(async move {
             for _ in 0..1_500 {
                 busy_payers.pay(&host, "pay").await;
