@@ -319,7 +319,8 @@ async fn update_during_pause(service: &Rc<Service>, rolled_back: u64) {
     }
     let pause = async {
         while !group.log.status.is_paused_for_change() {
-            sleep(Duration::from_millis(5)).await;
+            // The file of the snapshot follows within a few milliseconds.
+            sleep(Duration::from_millis(1)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(30), pause).await.expect("the group pauses");
