@@ -40,7 +40,7 @@ pub(crate) struct Problem<R = Value> {
 impl From<Problem> for Error {
     fn from(Problem { code, detail, outcome, .. }: Problem) -> Self {
         Self::new(Code::of_text(&code).unwrap_or(Code::Unreachable), detail)
-            .with_outcome(outcome.unwrap_or(Outcome::Unknown))
+            .having(outcome.unwrap_or(Outcome::Unknown))
     }
 }
 
@@ -119,6 +119,9 @@ pub(crate) struct ParticipantStatus {
     /// Why the service is down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
+    /// What is wrong with a service that works.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::{
 };
 
 use consensus_actors::{
-    Family, Interface, Protocol, Result, Role,
+    Family, Interface, Outcome, Protocol, Result, Role,
     eventual::Counter,
     generate_keys,
     http::{
@@ -44,6 +44,7 @@ impl Till {
         self.cents
     }
 
+    #[index]
     #[query(program_only)]
     fn secret(&self) -> u64 {
         self.cents
@@ -60,6 +61,11 @@ struct Likes {
 impl Likes {
     #[index]
     fn count(&self) -> i64 {
+        self.count.value()
+    }
+
+    #[index(program_only)]
+    fn hidden(&self) -> i64 {
         self.count.value()
     }
 
@@ -200,12 +206,14 @@ async fn only_the_program_calls_its_own_methods() {
         is_allowed(likes.scan().query(|likes| likes.secret()).await),
         is_allowed(tills.by_cents().query(|till| till.secret()).await),
         is_allowed(likes.by_count().query(|likes| likes.secret()).await),
+        is_allowed(tills.by_secret().keys().await),
+        is_allowed(likes.by_hidden().count().await),
         is_allowed(vault.open().await),
         is_allowed(numbered.apply(&[(0, Vec::new())].into()).await),
         is_allowed(vault.events().await),
         is_allowed(vault.delete().await),
     ];
-    assert_eq!(allowed, [false; 16]);
+    assert_eq!(allowed, [false; 18]);
     for request in [
         "POST /v1/groups/tills/keys/a/commands/mint",
         "POST /v1/groups/tills.1-of-2/commands/mint",
@@ -214,6 +222,8 @@ async fn only_the_program_calls_its_own_methods() {
         "GET /v1/groups/tills/scan/secret",
         "GET /v1/groups/tills/indexes/cents/scan/secret",
         "GET /v1/groups/likes/keys/a/queries/secret",
+        "GET /v1/groups/tills/indexes/secret/keys",
+        "GET /v1/groups/likes/indexes/hidden/count",
         "POST /v1/groups/vault/commands/open",
         "GET /v1/groups/vault/events",
         "DELETE /v1/groups/vault/state",
@@ -362,7 +372,7 @@ fn middleware_runs_within_the_checks_of_the_node() {
     for (request, status, text) in [
         ("GET /who", 200, "\"ada\" None"),
         ("GET /who?fail", 400, "my reason"),
-        ("GET /who?panic", 500, "panicked"),
+        ("GET /who?panic", 500, Code::Panicked.as_str()),
         ("POST /who", 405, CORS),
         ("OPTIONS /guarded", 204, CORS),
         ("GET /guarded", 401, CORS),
@@ -381,4 +391,110 @@ fn middleware_runs_within_the_checks_of_the_node() {
     assert!(on_cluster_port.starts_with("HTTP/1.1 403") && !on_cluster_port.contains(CORS));
     assert_eq!(GUARDED_CALLS.load(Ordering::Relaxed), 0);
     assert_eq!(served.status("GET /guarded", ""), 200);
+}
+
+// Goal: a route says `not_applied` only if that is true of the whole request, and tells the public
+// no names of groups.
+// Method: handlers fail at a call that has no effect, after a command that has one.
+#[tokio::test(flavor = "multi_thread")]
+async fn route_claims_no_more_than_it_knows() {
+    let served = Served::start();
+    let tills = served.node.family::<Till>("tills").groups(1).await.unwrap();
+    let mint_and_fail =
+        async |tills: web::Data<Family<Till>>, how: web::Path<u8>| -> Result<String> {
+            tills.at("a").mint().await?;
+            let unknown_node = tills.groups()[0].transfer(Some(9)).await.unwrap_err();
+            Err(match *how {
+                0 => unknown_node,
+                1 => Error::application("the provider is down"),
+                _ => unknown_node.with_outcome(Outcome::NotApplied),
+            })
+        };
+    let added = served.node.routes(move |config| {
+        config.app_data(web::Data::new(tills.clone()));
+        config.route("/mint/{how}", None, web::post().to(mint_and_fail));
+        config.route("/mint/{how}", None, web::get().to(mint_and_fail));
+        config.route("/guarded", Role::Write, web::post().to(mint_and_fail));
+    });
+    added.unwrap();
+    let public = served.node.public_http().unwrap();
+    for (request, outcome, text) in [
+        ("POST /mint/0", "unknown", "the log of the service"),
+        ("POST /mint/1", "unknown", "the provider is down"),
+        ("POST /mint/2", "not_applied", "the log of the service"),
+        ("GET /mint/0", "not_applied", "the log of the service"),
+        ("POST /mint/no-number", "not_applied", "the path does not fit"),
+        ("POST /guarded", "not_applied", "Bearer TOKEN"),
+    ] {
+        let answer = fetch(public, request, "");
+        assert!(answer.contains(&format!(r#""outcome":"{outcome}""#)), "{request}: {answer}");
+        assert!(answer.contains(text) && !answer.contains("tills"), "{request}: {answer}");
+    }
+    assert!(fetch(served.node.http().unwrap(), "POST /mint/0", "").contains("tills"));
+}
+
+/// The routes that a tenant may use although the rule does not see them. None tells a key or a value.
+const OPEN_REPORTS: [&str; 9] = [
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/openapi.json",
+    "/v1/overview",
+    "/v1/members",
+    "/v1/groups",
+    "/v1/groups/{group}",
+    "/v1/groups/{group}/snapshots",
+];
+
+// Goal: no route slips past the rule. Each is for operators, is a known report, or is refused by a
+// rule that refuses everything.
+// Method: request each route in the manual's list, which another test keeps complete.
+#[tokio::test(flavor = "multi_thread")]
+async fn rule_sees_each_route() {
+    let served = Served::start();
+    served.node.authorize(|_| false);
+    served.node.family::<Till>("tills").groups(1).await.unwrap();
+    served.node.host::<Vault>("vault").await.unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/http.md"));
+    let mut refused = 0;
+    for row in page.unwrap().lines() {
+        let [_, request, role, seen, _, _, _] = Vec::from_iter(row.split('|').map(str::trim))[..]
+        else {
+            continue;
+        };
+        let Some((method, path)) = request.trim_matches('`').split_once(" /") else { continue };
+        let path = format!("/{path}");
+        if seen == "nothing" {
+            assert!(role == "operate" || OPEN_REPORTS.contains(&&*path), "{request}");
+            continue;
+        }
+        // Other tests have the reports that hide keys, and the runs of workflows.
+        if seen.contains("to show keys") || path.contains("/runs/") || path.ends_with("/result") {
+            continue;
+        }
+        let has_keys =
+            ["/keys", "/scan", "/indexes", "/batch"].iter().any(|part| path.contains(part));
+        let mut filled = path.replace("{group}", if has_keys { "tills" } else { "vault" });
+        for (placeholder, value) in [
+            ("{key}", "a"),
+            ("{name}", "cents"),
+            ("{index}", "cents"),
+            ("{id}", "1"),
+            ("{order}", "retry"),
+        ] {
+            filled = filled.replace(placeholder, value);
+        }
+        let status = match (method, &*path) {
+            (_, "/v1/transactions") => served.transaction_status("a", "touch"),
+            // A batch has a status for each of its commands.
+            (_, "/v1/groups/{group}/batch") => continue,
+            ("DELETE", "/v1/groups/{group}/keys") => {
+                served.status(&format!("DELETE {filled}?prefix=a"), "")
+            }
+            _ => served.status(&format!("{method} {filled}"), ""),
+        };
+        assert_eq!(status, 403, "{request}");
+        refused += 1;
+    }
+    assert!(refused >= 28, "the list has only {refused} such routes");
 }

@@ -263,17 +263,19 @@ async fn singleton_follows_the_leader() {
         for (node, alarm) in cluster.nodes().iter().zip(&alarms) {
             let sender = sender.clone();
             let id = node.id();
-            node.singleton(alarm, "job", async move |_, token| {
+            node.singleton(alarm, "job", async move |client, token| {
                 let (_running, ended) = tokio::sync::oneshot::channel::<()>();
-                sender.send((id, token, ended)).ok();
+                sender.send((id, token, ended, client)).ok();
                 std::future::pending().await
             })
             .unwrap();
         }
-        let (leader, old, ended) = soon(runs.recv()).await.unwrap();
+        let (leader, old, ended, given) = soon(runs.recv()).await.unwrap();
         let mut events = alarms[3].events().await.unwrap();
         alarms[0].set(Duration::ZERO).fenced(&old).await.unwrap();
         assert_eq!(next(&mut events).await, Some(1));
+        given.set(HOUR).await.unwrap();
+        given.set(HOUR).fenced(&old).await.unwrap();
         if protocol == Protocol::Pbft {
             let refused = cluster.nodes()[0].family::<Account>("bank").await.unwrap_err();
             return assert!(refused.message().contains("remove `outbox`"), "{refused}");
@@ -284,6 +286,8 @@ async fn singleton_follows_the_leader() {
                 && soon(ended).await.is_err()
         );
         assert_eq!(alarms[0].set(HOUR).fenced(&old).await.unwrap_err().code(), Code::Fenced);
+        assert_eq!(given.set(HOUR).await.unwrap_err().code(), Code::Fenced);
+        assert_eq!(given.set(HOUR).key("once").await.unwrap_err().code(), Code::Fenced);
     }
 }
 

@@ -59,6 +59,7 @@ pub use crate::{
         },
         scan::has_spent_read_budget,
         spans::invariants::check_hand_over,
+        state_machine::FailedParts,
         transaction::{
             invariants::check_coordinator,
             key::yielding,

@@ -187,7 +187,8 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 /// # Indexes
 /// In a keyed state, `#[index]` marks a method `fn name(&self) -> T` by whose result callers find
 /// states, with `family.by_name()`. It may also return `Option<T>`, `Vec<T>` or `BTreeSet<T>`, and
-/// may be a `#[query]` too. When a release changes its results, write `#[index(version = 2)]`. See
+/// may be a `#[query]` too. When a release changes its results, write `#[index(version = 2)]`.
+/// `#[index(program_only)]` closes it to callers from outside, as does a `program_only` query. See
 /// `docs/indexes.md`.
 ///
 /// # What a command must not do

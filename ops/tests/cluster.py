@@ -110,7 +110,7 @@ class Node:
 
     def secure(self):
         """Makes the node use the certificates of `tls init`, also for HTTP."""
-        self.settings.update(tls_dir=Path(f"tls/node-{self.id}").resolve(), http_tls="true")
+        self.settings.update(tls_dir=Path(f"tls/node-{self.id}").resolve())
         self.tls = credentials("tls/admin")
 
     def request(self, path, body=None, **options):

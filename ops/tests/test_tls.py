@@ -27,7 +27,7 @@ class Tls(Case):
                 # The other two nodes, whatever their modes, are the majority.
                 node.kill()
                 writer.await_progress()
-                node.start(tls_mode=mode, tls_dir=Path(f"tls/node-{node.id}").resolve())
+                node.start(tls_mode=mode, http_tls="false", tls_dir=Path(f"tls/node-{node.id}").resolve())
                 node.await_ready()
         self.assertEqual(writer.finish(), nodes[0].query("get"))
         self.assertIn("CX190", nodes[0].tell("get", nodes[1].peer, "plain"))
@@ -131,7 +131,7 @@ class Tls(Case):
     def test_certificates_of_another_authority_work(self):
         root = certificates.make("root")
         middle = certificates.make("middle", root)
-        nodes = self.cluster(2, tls_node_name="db{id}.example")
+        nodes = self.cluster(2, tls_node_name="db{id}.example", http_tls="false")
         for node in nodes:
             node.settings["tls_dir"] = node.home
             certificates.store(node.home, certificates.make("db", middle, [f"db{node.id}.example"]), middle)

@@ -41,7 +41,7 @@ pub fn untyped(encoded: &[u8]) -> error::Result<Box<RawValue>> {
 pub(crate) fn to_value(encoded: &[u8]) -> error::Result<Value> {
     msgpack::read_value(encoded).map(|Json(value)| value).map_err(|error| {
         let message = format!("the reply cannot be shown as JSON: {error}; use a typed client");
-        error::Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)
+        error::Error::new(Code::Undecodable, message).having(Outcome::Applied)
     })
 }
 

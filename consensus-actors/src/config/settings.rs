@@ -133,7 +133,9 @@ impl Settings {
     }
 
     pub(crate) fn serves_https(&self) -> bool {
-        self.get(&HTTP_TLS) || self.http.is_some_and(|http| !http.ip().is_loopback())
+        let on_loopback =
+            self.find(&HTTP_TLS).unwrap_or_else(|| self.tls_mode() == TlsMode::Required);
+        on_loopback || self.http.is_some_and(|http| !http.ip().is_loopback())
     }
 
     /// Checks that other machines reach the node only by TLS. `listen` is the peer address.

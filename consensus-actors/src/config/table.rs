@@ -131,8 +131,9 @@ settings! {
         => Differ::Tolerated("A node refuses peers whose certificates lack the name."), Change::Yes;
 
     /// Whether a loopback `http` address requires TLS and a token or client certificate. Any other
-    /// `http` address always requires them.
-    HTTP_TLS: bool = Key::node("http_tls").default("false")
+    /// `http` address always requires them. The default is `true` if `tls.mode` is `required`. With
+    /// `false`, every caller on the node's machine is an operator.
+    HTTP_TLS: bool = Key::node("http_tls")
         => Differ::Yes, Change::Yes;
 
     /// The file with the roles of client certificates and tokens. Default: `access.toml` in

@@ -321,6 +321,8 @@ impl<T, E> ReplyOfOtherType<'_, Result<T, E>> {
 
 pub use consensus_core::internal::is_error_of_result;
 
+pub use crate::saga::guard_scope::with_guards;
+
 /// Implemented for no type, so that the compiler reports this message.
 #[diagnostic::on_unimplemented(
     message = "the reply of this `#[command(tx)]` is a `Result` behind another name",

@@ -139,6 +139,17 @@ impl HostedType {
         self.is_program_only || self.program_only_operations.contains(&operation)
     }
 
+    pub(crate) fn is_closed_index(&self, name: &str) -> bool {
+        self.indexes.iter().any(|index| index.is_program_only && index.definition.name == name)
+    }
+
+    /// Returns the indexes that callers from outside may use.
+    pub(crate) fn offered_indexes(
+        &self,
+    ) -> impl Iterator<Item = &'static crate::schema::IndexType> {
+        self.indexes.iter().filter(|index| !self.is_program_only && !index.is_program_only)
+    }
+
     /// Returns whether callers from outside the process can call an operation.
     pub(crate) fn offers(&self, operation: &str) -> bool {
         !self.is_for_program_only(operation) && !self.state.effects.internal.contains(&operation)
@@ -336,7 +347,7 @@ impl Group {
         let explain = |error: Error| match wrong_key {
             Some(cause) if error.code() == Code::InvalidArgument => cause,
             // Queries change nothing, so a failed one has certainly not been applied.
-            Some(_) | None => error.with_outcome(Outcome::NotApplied),
+            Some(_) | None => error.having(Outcome::NotApplied),
         };
         Ok(Box::pin(async { answer.await.map_err(explain) }))
     }

@@ -121,7 +121,7 @@ impl<S: KeyedState> Family<S> {
 
 /// Returns the error of a prefix's deletion. Other keys may be deleted, unless the type allows none.
 pub(crate) fn partly_done(error: Error) -> Error {
-    if error.code() == Code::WrongProtocol { error } else { error.with_outcome(Outcome::Unknown) }
+    if error.code() == Code::WrongProtocol { error } else { error.having(Outcome::Unknown) }
 }
 
 impl<S: KeyedState> Scan<S> {

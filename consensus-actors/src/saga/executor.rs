@@ -312,7 +312,7 @@ impl ExecutorState {
         let ordered = held.saga.order(now, order.clone(), reason, &mut out);
         match (ordered, &held.restored_log) {
             // No step has failed, so there is only the restore to get over.
-            (Err(_), Some(log)) if *order == Order::Retry(None) => {
+            (Err(_), Some(log)) if matches!(order, Order::Retry(None) | Order::Repeat(None)) => {
                 let of = (*saga, Arc::clone(held.registered.graph()));
                 held.saga = Saga::resume(of, self.epoch, log, now, &mut out)
                     .map_err(|error| error.to_string())?;

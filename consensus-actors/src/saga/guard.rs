@@ -5,7 +5,10 @@ use bytes::Bytes;
 use consensus_core::saga::{Admission, Answer, Barrier, Op, Request};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::outcome::{StepOutcome, Undo};
+use super::{
+    guard_scope::run_closure,
+    outcome::{StepOutcome, Undo},
+};
 use crate::{
     base::error::Error,
     schema::deterministic::{Deterministic, SeenTypes},
@@ -19,7 +22,7 @@ pub enum Guarded<T> {
     /// It was refused, by this request or an earlier one, and has changed nothing.
     Rejected(String),
     /// Nothing was done. The request is too late, because its executor was replaced or its step is
-    /// undone, or an earlier attempt at the same effect panicked.
+    /// undone.
     Refused,
 }
 
@@ -71,9 +74,8 @@ pub enum Guarded<T> {
 /// the number of sagas since the oldest unfinished one. A stuck saga that no operator handles keeps
 /// the answers to all later sagas in memory.
 ///
-/// An effect that panics is never answered. Changes that it made before the panic stay. It is then
-/// unknown what has to be undone, and the saga gets stuck. So check all conditions before you
-/// change the state.
+/// If a closure returns an error, its changes are undone, and the guard keeps the rejection. If it
+/// panics, the whole command is undone, and the saga repeats its request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Guard(Barrier);
@@ -135,17 +137,15 @@ impl Guard {
                 return Guarded::Refused;
             }
         };
-        let (answer, reply) = match effect(output) {
-            Ok(value) => {
-                let bytes =
-                    crate::group::calls::encoding::encode_outcome(&value).unwrap_or_default();
-                (Answer::Done(bytes), Guarded::Done(value))
-            }
-            Err(cause) => {
-                let cause = cause.to_string();
-                (Answer::Rejected(cause.clone().into()), Guarded::Rejected(cause))
-            }
-        };
+        let (answer, reply) =
+            match run_closure(|| effect(output).map_err(|cause| cause.to_string())) {
+                Ok(value) => {
+                    let bytes =
+                        crate::group::calls::encoding::encode_outcome(&value).unwrap_or_default();
+                    (Answer::Done(bytes), Guarded::Done(value))
+                }
+                Err(cause) => (Answer::Rejected(cause.clone().into()), Guarded::Rejected(cause)),
+            };
         self.0.finish(of, Some(answer));
         reply
     }

@@ -169,6 +169,7 @@ impl Sagas {
     /// # Errors
     /// As [`Sagas::cancel`].
     pub async fn retry(&self, id: SagaId, reason: &str) -> Result {
+        // The group makes this an `Order::Repeat`, as soon as all its members know that.
         self.order(id, Order::Retry(None), reason).await
     }
 
@@ -421,7 +422,7 @@ impl<S> Run<S> {
             let message = "a saga with this key was started before and has ended, but its result \
                            is no longer kept; read the state that it changed";
             let error = Error::new(Code::AlreadyAnswered, message);
-            return Err(error.with_outcome(consensus_core::Outcome::Applied));
+            return Err(error.having(consensus_core::Outcome::Applied));
         }
         result_of(self.id, standing).ok_or_else(|| unknown_saga(self.id))
     }
@@ -504,5 +505,5 @@ fn refusal_error(refusal: Refusal, saga: SagaId) -> Error {
 /// Returns the error for an answer that does not belong to the question.
 fn unexpected_answer(answer: &impl std::fmt::Debug) -> Error {
     let message = format!("the group of the sagas sent an unexpected answer: {answer:?}");
-    Error::new(Code::Undecodable, message).with_outcome(consensus_core::Outcome::Unknown)
+    Error::new(Code::Undecodable, message).having(consensus_core::Outcome::Unknown)
 }

@@ -133,7 +133,9 @@ pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> SagaRecord {
         Record::Resumed => ("resumed", None, Value::Null),
         Record::Ordered { order, reason } => match order {
             Order::Cancel => ("cancel", None, reason.as_str().into()),
-            Order::Retry(step) => ("retry", step.as_ref(), reason.as_str().into()),
+            Order::Retry(step) | Order::Repeat(step) => {
+                ("retry", step.as_ref(), reason.as_str().into())
+            }
             Order::Skip(step) => ("skip", Some(step), reason.as_str().into()),
             Order::Abandon => ("abandon", None, reason.as_str().into()),
             Order::Revoke => ("revoke", None, reason.as_str().into()),

@@ -4,9 +4,9 @@ use std::fmt;
 
 use bytes::Bytes;
 use consensus_core::saga as core;
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
-use super::{lost_reply::as_lost_reply, unknown};
+use super::unknown;
 use crate::{base::error::Error, group::calls::encoding::encode_outcome};
 
 /// The maximum size of a step's output and of a saga's input, encoded. Both are kept in the log,
@@ -45,27 +45,36 @@ impl<T, E> StepOutcome<T, E> {
     }
 }
 
-/// Converts the reply of a service. Its errors are refusals, except for errors of the framework
-/// (see [`StepOutcome::called`]), broken connections and timeouts. These are recognized in
-/// [`std::io::Error`], in the errors of tokio's `timeout`, ureq and tokio-postgres, and among the
-/// sources of a `Box<dyn Error>`.
-impl<T, E: 'static> From<Result<T, E>> for StepOutcome<T, E> {
+/// An error that never says that a service has refused a step. Only the framework's own is known
+/// to be one: any other may stand for a refusal as well as for a lost reply.
+#[diagnostic::on_unimplemented(
+    message = "the error `{Self}` does not tell whether the step has taken effect",
+    label = "choose the outcome of the step",
+    note = "return `StepOutcome::Rejected(error)` only if the service has said no, because such a \
+            step is not compensated",
+    note = "return `StepOutcome::unknown(error)` otherwise, as after a timeout: \
+            `result.map_or_else(StepOutcome::unknown, StepOutcome::Done)`"
+)]
+pub trait NeverRejects: fmt::Display {}
+
+impl NeverRejects for Error {}
+
+/// See [`StepOutcome::called`]. A `Result` with another error does not convert.
+impl<T, E: NeverRejects> From<Result<T, E>> for StepOutcome<T, E> {
     fn from(result: Result<T, E>) -> Self {
-        match result {
-            Ok(value) => Self::Done(value),
-            Err(error) => match as_lost_reply(&error) {
-                Some(error) => Self::unknown(error),
-                None => Self::Rejected(error),
-            },
-        }
+        result.map_or_else(Self::unknown, Self::Done)
     }
 }
 
-/// Converts the reply of a replicated actor that may refuse. See [`StepOutcome::called`] for errors
-/// of the framework.
-impl<T, E: 'static> From<Result<Result<T, E>, Error>> for StepOutcome<T, E> {
+/// Converts the reply of a replicated actor, whose `Err` is a rejection. See
+/// [`StepOutcome::called`] for errors of the framework.
+impl<T, E: DeserializeOwned> From<Result<Result<T, E>, Error>> for StepOutcome<T, E> {
     fn from(result: Result<Result<T, E>, Error>) -> Self {
-        result.map_or_else(Self::unknown, Self::from)
+        match result {
+            Ok(Ok(value)) => Self::Done(value),
+            Ok(Err(refusal)) => Self::Rejected(refusal),
+            Err(error) => Self::unknown(error),
+        }
     }
 }
 

@@ -17,6 +17,8 @@ pub struct IndexType {
     pub value_type: &'static str,
     /// A hash of the code of its method.
     pub body: u64,
+    /// Whether only the program itself may use it.
+    pub is_program_only: bool,
     /// The parts of a value that is a tuple. Any other value is a single part.
     pub parts: &'static [ValuePart],
 }

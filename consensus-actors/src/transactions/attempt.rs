@@ -7,12 +7,13 @@ use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, WallTime,
     internal::{KeptReplies, check_coordinator},
+    replica::Rejection,
     transaction::{
         self, Answer, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionId, Verdict, Vote,
     },
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
     branch::{HomeGroup, Plan},
@@ -50,6 +51,9 @@ pub(super) enum End {
 /// How many times a transaction is tried before the groups that it only reads are locked, too,
 /// and before it keeps to the order of locks although a key is busy.
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
+
+/// For so long the caller of a committed transaction waits until its services have committed too.
+const SERVICE_COMMIT_WAIT: Duration = Duration::from_secs(2);
 
 /// No group's time is assumed to be further ahead of what this node knows: a hundred years.
 const TIME_AHEAD_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -101,7 +105,8 @@ pub(super) enum Answered {
     /// The reason why the transaction fails, if the coordinator decides so.
     Failed(Error),
     /// The same if the reason is the result of a call, which depends on the state.
-    Refused(Error),
+    /// The answer has the call's position in the whole transaction.
+    Refused(Answer),
     /// Another attempt has claimed the idempotency key.
     Superseded,
     Nothing,
@@ -129,6 +134,8 @@ pub(super) struct Attempt {
     pub(super) claims_scope: bool,
     /// Whether a call has refused the transaction, or has failed.
     pub(super) has_refusal: bool,
+    /// That answer, if it is the reason for the caller, and a repeat must get it too.
+    pub(super) final_refusal: Option<Answer>,
     /// What the scope must store under the key, once the transaction is committed.
     pub(super) kept_replies: KeptReplies,
     pub(super) coordinator: transaction::Coordinator,
@@ -200,6 +207,7 @@ impl Attempt {
             known_key_home: setbacks.key_home,
             claims_scope,
             has_refusal: false,
+            final_refusal: None,
             kept_replies: KeptReplies::default(),
             coordinator,
             effects,
@@ -218,6 +226,13 @@ impl Attempt {
     /// Runs until the result is known. The participants then get the decision in another task.
     pub(super) async fn run(mut self: Box<Self>) -> End {
         let (Ok(end) | Err(end)) = self.decide_with_key().await;
+        if self.plan.has_services() && matches!(end, End::Answered(Ok(_))) {
+            // A group makes readers wait for its part, but a database would show the old rows.
+            let limit = self.deadline.min(Instant::now() + SERVICE_COMMIT_WAIT);
+            while let Ok(Some(received)) = timeout_at(limit, self.requests.next()).await {
+                self.on_received(received);
+            }
+        }
         if !self.requests.is_empty() {
             runtime::spawn(async move {
                 while let Some(received) = self.requests.next().await {
@@ -302,15 +317,21 @@ impl Attempt {
             Answered::Failed(error) => {
                 self.error.get_or_insert(error);
             }
-            Answered::Refused(error) => {
+            Answered::Refused(refusal) => {
+                // Such a call succeeds once all members are updated.
+                let is_early =
+                    matches!(refusal, Answer::Failed { rejection: Rejection::NotYet, .. });
+                if self.error.is_none() && self.end.is_none() {
+                    self.error = Some(describe(&refusal));
+                    self.final_refusal = Some(refusal).filter(|_| !is_early);
+                }
                 self.has_refusal = true;
-                self.error.get_or_insert(error);
             }
             Answered::Superseded if self.plan.scoped_key.is_some() && !self.claims_scope => {
                 self.answer(End::ClaimScope);
             }
             Answered::Superseded => {
-                self.error.get_or_insert_with(|| describe(&Answer::Superseded, &[]));
+                self.error.get_or_insert_with(|| describe(&Answer::Superseded));
             }
             Answered::Nothing => {}
         }
@@ -377,7 +398,7 @@ impl Attempt {
                 let message =
                     "the transaction is committed, but its replies are lost; read the state";
                 let error = Error::new(Code::AlreadyAnswered, message);
-                End::Answered(Err(error.with_outcome(Outcome::Applied)))
+                End::Answered(Err(error.having(Outcome::Applied)))
             }
             Verdict::Refused(participant) | Verdict::TimedOut(participant) => {
                 End::Answered(Err(error.unwrap_or_else(|| late(participant))))
@@ -394,7 +415,7 @@ impl Attempt {
                      applied: {advice}",
                     self.home.info.name, self.id
                 );
-                let error = Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown);
+                let error = Error::new(Code::Deadline, message).having(Outcome::Unknown);
                 End::Answered(Err(error))
             }
         };

@@ -136,7 +136,7 @@ fn output<R: DeserializeOwned, K: InTransaction<R>>(reply: &[u8]) -> Result<K::O
     let refused = || {
         let message = "a committed transaction has a reply that refuses it; use a client built \
                        from the same version as the nodes";
-        Error::new(Code::Undecodable, message).with_outcome(consensus_core::Outcome::Applied)
+        Error::new(Code::Undecodable, message).having(consensus_core::Outcome::Applied)
     };
     K::output(decode(reply)?).ok_or_else(refused)
 }

@@ -7,11 +7,14 @@
 //!
 //! A key with a scope is claimed only before a service is called, after a refusal, and if an earlier
 //! attempt has claimed it.
+//!
+//! The claim after a refusal stores that refusal, and later claims for the same calls get it.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use consensus_core::{
     GroupId,
+    internal::KeyTask,
     transaction::{Answer, Effect, Event, KeyHome, Role, TransactionCommand},
 };
 use futures_util::StreamExt;
@@ -21,7 +24,7 @@ use super::{
     attempt::{Answered, Attempt, End},
     branch::HomeGroup,
     requests::{describe, of_begin},
-    services::send,
+    services::send_with,
 };
 use crate::base::{
     error::{Code, Result},
@@ -43,7 +46,7 @@ impl Attempt {
         if self.claims_scope
             && let Some(group) = plan.group_of_scope()
         {
-            let answer = self.send_claim(&group).await;
+            let answer = self.send_claim(&group, None).await;
             self.read_claim(&group, answer)?;
         }
         let end = self.decide().await;
@@ -51,8 +54,15 @@ impl Attempt {
         if is_refused && !KnownBug::RefusalUnconfirmed.is_back() {
             // Another call with the same key may have caused the refusal by its commit, or may be
             // about to commit. A claim finds out the former, and prevents the latter.
-            for group in plan.key_home.iter().chain(&plan.group_of_scope()) {
-                let answer = self.abort_and_await(pin!(self.send_claim(group))).await;
+            let scope = plan.group_of_scope();
+            let mut groups = plan.key_home.iter().chain(&scope).peekable();
+            while let Some(group) = groups.next() {
+                // Only after the last claim is it certain that no call has committed.
+                let keeps_refusal =
+                    groups.peek().is_none() && group.info.status.versions().keeps_refusals();
+                let refusal = self.final_refusal.as_ref().filter(|_| keeps_refusal);
+                let claim = self.send_claim(group, refusal.map(KeyTask::refuse));
+                let answer = self.abort_and_await(pin!(claim)).await;
                 self.read_claim(group, answer)?;
             }
         }
@@ -61,7 +71,7 @@ impl Attempt {
 
     /// Claims the key for its family. Fails if the attempt must not go on.
     async fn claim(&mut self, key_home: &HomeGroup) -> Result<(), End> {
-        let mut answer = pin!(self.send_claim(key_home));
+        let mut answer = pin!(self.send_claim(key_home, None));
         if self.may_run_beside_claim(key_home.info.id) {
             self.carry_out_effects();
         }
@@ -79,10 +89,14 @@ impl Attempt {
         if found != expected || is_aborted { Err(End::ClaimFirst(found)) } else { Ok(()) }
     }
 
-    fn send_claim(&self, key_home: &HomeGroup) -> impl Future<Output = Result<Answer>> + use<> {
+    fn send_claim(
+        &self,
+        key_home: &HomeGroup,
+        task: Option<KeyTask>,
+    ) -> impl Future<Output = Result<Answer>> + use<> {
         let key = key_home.key.clone().expect("the home of a key has that key");
         let command = TransactionCommand::Begin { id: self.id, key };
-        send(Arc::clone(&key_home.sink), &command, Some(self.time_left()))
+        send_with(Arc::clone(&key_home.sink), &command, task.as_ref(), Some(self.time_left()))
     }
 
     /// Returns where the decision is stored if a claim has succeeded, and else the attempt's end.
@@ -93,9 +107,7 @@ impl Attempt {
                 Err(End::Answered(self.replies.repeated(replies, &others)))
             }
             Ok(Answer::Locked { by }) => Err(End::Yielded(by)),
-            Ok(answer) => {
-                KeyHome::of(&answer).ok_or_else(|| End::Answered(Err(describe(&answer, &[]))))
-            }
+            Ok(answer) => KeyHome::of(&answer).ok_or_else(|| End::Answered(Err(describe(&answer)))),
             Err(error) if error.code() == Code::Moved => {
                 Err(End::Moved(Some(key_home.info.name.to_string()), error))
             }

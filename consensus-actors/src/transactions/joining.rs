@@ -117,7 +117,7 @@ impl KeyedCall<'_> {
         timeout_at(deadline, await_attempt(services, earlier)).await.map_err(|_| {
             let message = "another call with the same idempotency key may still commit the \
                            transaction; call again unchanged to learn its result";
-            Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown)
+            Error::new(Code::Deadline, message).having(Outcome::Unknown)
         })
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct PanicGuard<P>(pub(super) Arc<P>);
 async fn guarded<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     catch_panic(as_program("participant", call)).await.unwrap_or_else(|| {
         let message = "the participant panicked; see the log of the node that has it";
-        Err(Error::new(Code::Panicked, message).with_outcome(Outcome::Unknown))
+        Err(Error::new(Code::Panicked, message).having(Outcome::Unknown))
     })
 }
 
@@ -53,5 +53,9 @@ impl<P: Participant> Participant for PanicGuard<P> {
 
     fn in_doubt(&self) -> ParticipantFuture<'_, Result<Vec<BranchInfo>>> {
         Box::pin(guarded(async move { self.0.in_doubt().await }))
+    }
+
+    fn warning(&self) -> Option<String> {
+        catch_unwind(AssertUnwindSafe(|| self.0.warning())).ok()?
     }
 }

@@ -147,4 +147,9 @@ pub trait Participant: Send + Sync + 'static {
     /// # Errors
     /// If they cannot be listed now.
     fn in_doubt(&self) -> ParticipantFuture<'_, Result<Vec<BranchInfo>>>;
+
+    /// Returns what `doctor` is to report although the service works. It must not block.
+    fn warning(&self) -> Option<String> {
+        None
+    }
 }

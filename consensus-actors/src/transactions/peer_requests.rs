@@ -241,9 +241,7 @@ impl PeerRequests {
                 Some(Answer::NotHere) => {}
                 Some(Answer::Failed(reason)) => {
                     let message = format!("{participant:?} on {peer}: {reason}");
-                    return Err(
-                        Error::new(Code::Application, message).with_outcome(Outcome::Unknown)
-                    );
+                    return Err(Error::new(Code::Application, message).having(Outcome::Unknown));
                 }
                 Some(answer) => {
                     lock(&self.locations).insert(participant.to_owned(), peer);
@@ -273,13 +271,13 @@ impl PeerRequests {
 
 fn unanswered(participant: &str, peer: NodeId) -> Error {
     let message = format!("{peer} did not answer for the participant {participant:?}; call again");
-    Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown)
+    Error::new(Code::Deadline, message).having(Outcome::Unknown)
 }
 
 /// Returns the error for an answer that does not fit the request.
 pub(super) fn unexpected_answer() -> Error {
     let message = "a node gave an unexpected answer; update all nodes to one release";
-    Error::new(Code::Undecodable, message).with_outcome(Outcome::Unknown)
+    Error::new(Code::Undecodable, message).having(Outcome::Unknown)
 }
 
 impl GroupReceiver for PeerRequests {

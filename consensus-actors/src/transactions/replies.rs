@@ -54,5 +54,5 @@ impl Replies {
 
 pub(super) fn missing() -> Error {
     let message = "the transaction is committed, but its replies are not stored; read the state";
-    Error::new(Code::AlreadyAnswered, message).with_outcome(Outcome::Applied)
+    Error::new(Code::AlreadyAnswered, message).having(Outcome::Applied)
 }

@@ -44,7 +44,7 @@ impl Attempt {
                 Ok(Answer::Repeated { replies, others }) => {
                     (Event::Deadline, None, Answered::Repeated(replies, others))
                 }
-                Ok(answer) => (Event::Deadline, None, Answered::Failed(describe(&answer, &[]))),
+                Ok(answer) => (Event::Deadline, None, Answered::Failed(describe(&answer))),
                 Err(error) => (Event::Deadline, None, Answered::Failed(of_begin(error))),
             }
         });
@@ -291,13 +291,17 @@ fn vote(plan: &Plan, at: usize, answer: Result<(Answer, Index)>) -> Received {
 }
 
 fn reason_for_no(answer: Answer, positions: &[usize]) -> Answered {
+    let position = |call: u32| positions.get(call as usize).copied().unwrap_or_default() as u32;
     match answer {
         Answer::Repeated { replies, others } => Answered::Repeated(replies, others),
         Answer::Superseded => Answered::Superseded,
-        Answer::Refused { .. } | Answer::Failed { .. } => {
-            Answered::Refused(describe(&answer, positions))
+        Answer::Refused { call, reply } => {
+            Answered::Refused(Answer::Refused { call: position(call), reply })
         }
-        other => Answered::Failed(describe(&other, positions)),
+        Answer::Failed { call, rejection } => {
+            Answered::Refused(Answer::Failed { call: position(call), rejection })
+        }
+        other => Answered::Failed(describe(&other)),
     }
 }
 
@@ -312,7 +316,10 @@ pub(super) fn vote_of_service(
         }
         Some(Ok(participant::Vote::No(reason))) => {
             let message = format!("{name:?} refused the transaction: {reason}");
-            (Vote::No, Answered::Refused(Error::new(Code::Refused, message)))
+            (
+                Vote::No,
+                Answered::Refused(Answer::Refused { call: Answer::NO_CALL, reply: message.into() }),
+            )
         }
         Some(Ok(participant::Vote::Conflict)) => (Vote::Conflict, Answered::Nothing),
         Some(Err(error)) => (Vote::Lost, Answered::Failed(error.of_aborted_transaction())),
@@ -329,14 +336,16 @@ pub(super) fn of_begin(error: Error) -> Error {
     }
 }
 
-/// Returns the error for a vote of no.
-pub(super) fn describe(answer: &Answer, positions: &[usize]) -> Error {
-    let call = |at: u32| positions.get(at as usize).copied().unwrap_or_default();
+/// Returns the error for a vote of no, whose call has its position in the whole transaction.
+pub(super) fn describe(answer: &Answer) -> Error {
     match answer {
-        Answer::Refused { call: at, reply } => {
-            Error::refused(call(*at), reply.clone(), crate::base::json::untyped)
+        Answer::Refused { call: Answer::NO_CALL, reply } => {
+            Error::new(Code::Refused, String::from_utf8_lossy(reply))
         }
-        Answer::Failed { call: at, rejection } => Error::of_failed_call(call(*at), *rejection),
+        Answer::Refused { call, reply } => {
+            Error::refused(*call as usize, reply.clone(), crate::base::json::untyped)
+        }
+        Answer::Failed { call, rejection } => Error::of_failed_call(*call as usize, *rejection),
         Answer::Full => {
             let message = "the group has too many unfinished transactions; see `tx list`";
             Error::new(Code::Busy, message)
@@ -350,7 +359,7 @@ pub(super) fn describe(answer: &Answer, positions: &[usize]) -> Error {
         Answer::Superseded => {
             let message = "a later call with the same idempotency key has taken over the \
                            transaction; its result counts";
-            Error::new(Code::Conflict, message).with_outcome(Outcome::Unknown)
+            Error::new(Code::Conflict, message).having(Outcome::Unknown)
         }
         _ => Error::new(Code::Undecodable, "the group gave an unexpected answer"),
     }

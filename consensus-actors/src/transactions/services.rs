@@ -75,6 +75,7 @@ pub(crate) struct ServiceHealth {
     pub(crate) in_doubt: usize,
     /// Why the service has not answered since then.
     pub(crate) error: Option<String>,
+    pub(crate) warning: Option<String>,
 }
 
 impl HostedGroupInfo {
@@ -136,8 +137,8 @@ impl TransactionServices {
         lock(&self.services).clone()
     }
 
-    pub(crate) fn note_answer(&self, service: &str, in_doubt: usize) {
-        let health = ServiceHealth { in_doubt, error: None };
+    pub(crate) fn note_answer(&self, service: &str, in_doubt: usize, warning: Option<String>) {
+        let health = ServiceHealth { in_doubt, error: None, warning };
         let before = lock(&self.health).insert(service.to_owned(), health);
         if before.is_some_and(|before| before.error.is_some()) {
             tracing::info!(participant = %service, "the service answers again");
@@ -358,6 +359,6 @@ pub(super) fn ask_with_age(
 fn decode_answer(reply: Bytes) -> Result<Answer> {
     Answer::decode_all(reply).map_err(|error| {
         let message = format!("the group's answer cannot be read: {error}; update this program");
-        Error::new(Code::Undecodable, message).with_outcome(Outcome::Unknown)
+        Error::new(Code::Undecodable, message).having(Outcome::Unknown)
     })
 }

@@ -39,11 +39,11 @@ use crate::{
 
 /// The pauses after which a stuck run checks whether its cause is gone.
 const RECHECKS: Retry =
-    Retry { attempts_max: u32::MAX, base: Duration::from_secs(2), cap: Duration::from_secs(120) };
+    Retry { attempts_max: None, base: Duration::from_secs(2), cap: Duration::from_secs(120) };
 
 /// The pauses before the next attempt at an operation that may have crashed its node.
 const AFTER_CRASHES: Retry =
-    Retry { attempts_max: u32::MAX, base: Duration::from_secs(2), cap: Duration::from_secs(3_600) };
+    Retry { attempts_max: None, base: Duration::from_secs(2), cap: Duration::from_secs(3_600) };
 
 /// The task for which the function of a run is replayed.
 pub(super) struct Assignment {
@@ -152,7 +152,7 @@ pub(super) struct Policy {
 impl Default for Policy {
     fn default() -> Self {
         let minute = Duration::from_secs(60);
-        let retry = Retry { attempts_max: u32::MAX, base: Duration::from_millis(200), cap: minute };
+        let retry = Retry { attempts_max: None, base: Duration::from_millis(200), cap: minute };
         Self { time_limit: minute, retry_for: Duration::from_secs(86_400), retry }
     }
 }
@@ -205,7 +205,7 @@ impl Policy {
     /// Decides whether the step gives up, is stuck, or is repeated.
     fn after_failure(&self, assignment: &Assignment, error: &str) -> Result<Outcome, Report> {
         let attempts = &assignment.task.attempts;
-        if attempts.failures.saturating_add(1) >= self.retry.attempts_max {
+        if self.retry.attempts_max.is_some_and(|max| attempts.failures.saturating_add(1) >= max) {
             return Ok(Outcome::GaveUp(shortened(error)));
         }
         let now = assignment.now();

@@ -185,6 +185,7 @@ impl<W: Workflow> Replicated for Run<W> {
             doc: "Finds runs by their status.",
             value_type: "Status",
             body: 0,
+            is_program_only: false,
             parts: &[ValuePart::of::<Status>()],
         },
         IndexType {
@@ -192,6 +193,7 @@ impl<W: Workflow> Replicated for Run<W> {
             doc: "Finds unfinished runs by the version of the workflow that they use.",
             value_type: "u32",
             body: 0,
+            is_program_only: false,
             parts: &[ValuePart::of::<u32>()],
         },
     ];

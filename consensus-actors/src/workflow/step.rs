@@ -106,7 +106,7 @@ impl<T, F> Step<'_, T, F> {
     /// replaces the limit of [`retry_for`](Self::retry_for).
     pub fn give_up_after(self, attempts: u32) -> Self {
         self.with(Ok(attempts), |policy, attempts| {
-            policy.retry.attempts_max = attempts;
+            policy.retry.attempts_max = Some(attempts);
             policy.retry_for = Duration::MAX;
         })
     }

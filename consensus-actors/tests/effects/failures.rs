@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use consensus_actors::{Code, Storage, prelude::*};
+use consensus_actors::{
+    Code, Storage,
+    prelude::*,
+    saga::{self, Guard, Guarded},
+};
 use serde_json::Value;
 
 use super::soon;
@@ -11,6 +15,8 @@ use super::soon;
 #[replica(keyed = String)]
 struct Book {
     cents: BTreeMap<u32, u64>,
+    guard: Guard,
+    requests: u32,
 }
 
 #[replicated]
@@ -32,6 +38,18 @@ impl Book {
     #[command]
     fn order(&mut self, cents: u64, cx: &mut Cx<Self>) {
         cx.schedule("order", cx.time(), book::Transfer { from: 0, to: 1, cents });
+    }
+
+    /// Pays before it checks, as the step of a saga. Also returns the number of all requests.
+    #[command]
+    fn step(&mut self, of: saga::Request, cents: u64) -> (Guarded<()>, u32) {
+        self.requests += 1;
+        let reply = self.guard.act(of, || {
+            *self.cents.entry(1).or_default() += cents;
+            self.cents.insert(0, self.cents[&0].checked_sub(cents).ok_or("not covered")?);
+            Ok::<_, &str>(())
+        });
+        (reply, self.requests)
     }
 
     #[query]
@@ -93,4 +111,41 @@ async fn failed_timer_becomes_a_dead_letter() {
     book.transfer(1, 0, 50).await.unwrap().unwrap();
     ureq::post(format!("{url}/all/retry")).send_empty().unwrap();
     assert_eq!(book.first_two().await.unwrap(), (0, 200));
+}
+
+// Goal: the closure of a guard leaves no change if it fails. The rest of its command counts once,
+// and the rejection is kept for a late duplicate, whichever way the replica undoes commands.
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_step_is_undone_and_remembered() {
+    let request = |number: u64| saga::Request {
+        key: saga::EffectKey {
+            saga: saga::SagaId(number.into()),
+            step: saga::StepId(0),
+            op: saga::Op::Action,
+            round: 0,
+        },
+        coordinator: saga::CoordinatorId(1),
+        epoch: saga::Epoch(1),
+        age: saga::Age { place: saga::Place(number), oldest: saga::Place(0) },
+    };
+    let rejected = Guarded::Rejected("not covered".to_owned());
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::builder().found_if_empty().data(data.path()).start().unwrap();
+    for (name, storage) in [("memory", Storage::Memory), ("disk", Storage::Disk)] {
+        let books = node.family::<Book>(name).storage(storage).await.unwrap();
+        for accounts in [2, 5_000] {
+            let book = books.at(accounts.to_string());
+            book.open(accounts).await.unwrap();
+            for round in 1..=20 {
+                let refused = request(2 * round);
+                assert_eq!(book.step(refused, 1_000).await.unwrap().0, rejected);
+                // This rebuilds the state, which must not forget the rejection.
+                book.transfer(0, 1, 1_000).await.unwrap().unwrap_err();
+                assert_eq!(book.step(refused, 1).await.unwrap().0, rejected);
+                let done = book.step(request(2 * round + 1), 1).await.unwrap();
+                assert_eq!(done, (Guarded::Done(()), 3 * round as u32));
+                assert_eq!(book.first_two().await.unwrap(), (100 - round, 100 + round));
+            }
+        }
+    }
 }

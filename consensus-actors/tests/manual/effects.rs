@@ -72,9 +72,9 @@ async fn send_mail(id: &str, text: &str) -> Result {
 
 fn register(node: Node, jobs: JobsClient) -> Result {
     node.sink(MAIL, async |mail| send_mail(&mail.id, &mail.value).await)?;
-    node.singleton(&jobs, "cleaner", async |jobs, token| {
+    node.singleton(&jobs, "cleaner", async |jobs, _token| {
         loop {
-            jobs.clean_up().fenced(&token).await?;
+            jobs.clean_up().await?;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
     })?;

@@ -147,23 +147,18 @@ async fn serve(node: Node) -> consensus_actors::Result {
 
 #[cfg(feature = "postgres")]
 mod postgres {
-    use consensus_actors::{
-        saga::{Request, StepOutcome},
-        transaction::postgres::tokio_postgres::Client,
-    };
+    use consensus_actors::saga::{Request, StepOutcome};
 
-    async fn take(
-        mut client: Client,
-        request: Request,
-        sku: &str,
-    ) -> Result<(), Box<dyn std::error::Error>> {
-        use consensus_actors::saga::postgres::{Abort, Barrier};
+    async fn take(request: Request, sku: &str) -> Result<(), Box<dyn std::error::Error>> {
+        use consensus_actors::saga::postgres::{Abort, Barrier, Database};
 
         // At startup, create the barrier's tables. Several processes may do so at once.
+        let database = Database::new("host=localhost user=shop")?;
         let barrier = Barrier::default();
-        barrier.create(&client).await?;
+        barrier.create(&database.connect().await?).await?;
 
         // For each request:
+        let mut client = database.connect().await?;
         let outcome: StepOutcome<u32> = barrier
             .act(&mut client, request, async |transaction| {
                 let take = "UPDATE stock SET count = count - 1 WHERE sku = $1 AND count > 0";

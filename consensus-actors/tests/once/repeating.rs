@@ -117,20 +117,20 @@ async fn replaced_executor_is_refused() {
     assert_eq!((hotel.begun(), hotel.cancelled().len()), (1, 0));
 }
 
-// Goal: requests that do not come from a saga are passed on, or refused if that is configured.
+// Goal: requests that do not come from a saga are refused, or passed on if that is configured.
 // Requests of a saga with invalid headers are refused with the reason.
 #[actix_web::test]
 async fn requests_of_other_clients_pass() {
     let (_cluster, once) = start_node().await;
     let hotel = Arc::new(Hotel::default());
-    let app = start_service(once.clone(), &hotel).await;
+    let app = start_service(once.clone().admit_other_callers(), &hotel).await;
     let others = [("idempotency-key", "order-17".to_owned())];
     for n in 1..3 {
         assert_eq!(app.ask("/book/any", &others).await, room(n));
     }
     let mut odd = headers(request(Op::Action));
     odd[2].1 = "soon".to_owned();
-    let strict = start_service(once.only_sagas(), &hotel).await;
+    let strict = start_service(once, &hotel).await;
     for (status, text) in [app.ask("/book/any", &odd).await, strict.ask("/book/any", &[]).await] {
         assert_eq!(status, StatusCode::BAD_REQUEST);
         assert!(text.contains("header"), "{text}");

@@ -11,10 +11,10 @@ use std::{
 
 use consensus_actors::saga::{
     self, CoordinatorId, EffectKey, Epoch, Guarded, Op, Request, SagaId, StepId,
-    postgres::{Abort, Barrier, Error},
+    postgres::{Abort, Barrier, Connection, Database, Error},
 };
-use tokio::{task::JoinHandle, time::timeout};
-use tokio_postgres::{Client, Config, NoTls, Transaction};
+use tokio::time::timeout;
+use tokio_postgres::Transaction;
 
 use crate::postgres::server::Server;
 
@@ -59,21 +59,17 @@ impl TestDatabase {
     }
 
     /// Opens a connection that uses the schema.
-    pub(crate) async fn client(&self) -> Client {
-        self.connect().await.0
+    pub(crate) async fn client(&self) -> Connection {
+        self.pool(self.server.config()).connect().await.expect("the server answers")
     }
 
-    /// Opens a connection, and also returns its task.
-    pub(crate) async fn connect(&self) -> (Client, JoinHandle<()>) {
-        let mut config: Config = self.server.config().parse().expect("how to connect");
-        config.application_name(&self.schema);
-        config.options(format!("-c search_path={}", self.schema));
-        let (client, connection) = config.connect(NoTls).await.expect("the server answers");
-        let connection = tokio::spawn(async move {
-            // The client gets the error when the connection ends.
-            let _ = connection.await;
+    /// Returns a pool whose connections use the schema.
+    pub(crate) fn pool(&self, connection_string: &str) -> Database {
+        let pool = Database::configured(connection_string, |config| {
+            config.application_name(&self.schema);
+            config.options(format!("-c search_path={}", self.schema));
         });
-        (client, connection)
+        pool.expect("how to connect")
     }
 
     /// Counts the rows that effects have inserted.
@@ -103,7 +99,7 @@ impl TestDatabase {
     /// Carries out the step, which inserts a row and returns a text.
     pub(crate) async fn act(
         &self,
-        client: &mut Client,
+        client: &mut Connection,
         of: Request,
     ) -> Result<Guarded<String>, Error> {
         self.barrier.act(client, of, async |transaction| insert_trace(transaction).await).await
@@ -112,7 +108,7 @@ impl TestDatabase {
     /// Carries out the compensation, which inserts a row with the output of the step.
     pub(crate) async fn undo(
         &self,
-        client: &mut Client,
+        client: &mut Connection,
         of: Request,
     ) -> Result<Guarded<()>, Error> {
         let undo = async |transaction: &mut Transaction<'_>, brought: String| {

@@ -6,7 +6,7 @@ use consensus_actors::saga::{
     EffectKey, Guarded, Op, StepOutcome, Undo,
     postgres::{Abort, Error},
 };
-use tokio::sync::oneshot;
+use tokio::sync::Notify;
 use tokio_postgres::Transaction;
 
 use crate::postgres::database::{TestDatabase, done, insert_trace, of_saga, request};
@@ -36,11 +36,11 @@ async fn a_repeated_step_is_carried_out_once() {
 async fn concurrent_requests_are_carried_out_once() {
     let Some(database) = TestDatabase::open().await else { return };
     let mut client = database.client().await;
-    let mut others = Vec::new();
+    let others = std::cell::RefCell::new(Vec::new());
     let first = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
         for _ in 0..5 {
             let database = database.clone();
-            others.push(tokio::spawn(async move {
+            others.borrow_mut().push(tokio::spawn(async move {
                 let mut client = database.client().await;
                 database.act(&mut client, request(Op::Action)).await
             }));
@@ -49,7 +49,7 @@ async fn concurrent_requests_are_carried_out_once() {
         insert_trace(transaction).await
     });
     assert_eq!(first.await.unwrap(), done());
-    for other in others {
+    for other in others.take() {
         assert_eq!(other.await.unwrap().unwrap(), done());
     }
     assert_eq!(database.count_traces("done").await, 1);
@@ -61,9 +61,9 @@ async fn concurrent_requests_are_carried_out_once() {
 async fn lock_timeout_is_not_a_refusal() {
     let Some(database) = TestDatabase::open().await else { return };
     let mut first = database.client().await;
-    let mut second = database.client().await;
     let hasty = database.barrier.clone().lock_timeout(Duration::from_millis(50));
     let act = database.barrier.act(&mut first, request(Op::Action), async |transaction| {
+        let mut second = database.client().await;
         let other =
             hasty.act(&mut second, request(Op::Action), async |other| insert_trace(other).await);
         let refused = other.await;
@@ -75,7 +75,7 @@ async fn lock_timeout_is_not_a_refusal() {
         insert_trace(transaction).await
     });
     assert_eq!(act.await.unwrap(), done());
-    assert_eq!(database.act(&mut second, request(Op::Action)).await.unwrap(), done());
+    assert_eq!(database.act(&mut first, request(Op::Action)).await.unwrap(), done());
     assert_eq!(database.count_traces("done").await, 1);
 }
 
@@ -175,14 +175,14 @@ async fn ended_sagas_are_forgotten_and_refused() {
     database.act(&mut old, of_saga(request(Op::Action), 8)).await.unwrap();
     let mut next = of_saga(request(Op::Action), DELETES);
     next.age.oldest = next.age.place;
-    let (begun, begins) = oneshot::channel();
+    let begun = Notify::new();
     let acts = database.barrier.act(&mut old, request(Op::Action), async |transaction| {
-        begun.send(()).unwrap();
+        begun.notify_one();
         database.wait_for_waiters("advisory", 2).await;
         insert_trace(transaction).await
     });
     let forgets = async {
-        begins.await.unwrap();
+        begun.notified().await;
         database.act(&mut later, next).await.unwrap()
     };
     let arrives = async {
@@ -198,4 +198,48 @@ async fn ended_sagas_are_forgotten_and_refused() {
     assert_eq!(database.undo(&mut old, request(Op::Undo)).await.unwrap(), Guarded::Refused);
     assert_eq!(database.act(&mut later, next).await.unwrap(), done());
     assert_eq!(database.count_traces("done").await, 4);
+}
+
+// Goal: concurrent steps that read a row and then write it lose no update, and none fails.
+#[tokio::test]
+async fn steps_that_read_and_write_lose_no_update() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let client = database.client().await;
+    client.batch_execute("CREATE TABLE stock AS SELECT 100::bigint AS units").await.unwrap();
+    let pool = database.pool(database.server.config()).connections(4);
+    let take = async |saga| {
+        let mut client = pool.connect().await.unwrap();
+        let of = of_saga(request(Op::Action), saga);
+        let taken = database.barrier.act(&mut client, of, async |db| {
+            let units: i64 = db.query_one("SELECT units FROM stock", &[]).await?.get(0);
+            db.execute("UPDATE stock SET units = $1", &[&(units - 1)]).await?;
+            Ok(())
+        });
+        assert_eq!(taken.await.unwrap(), Guarded::Done(()));
+    };
+    futures_util::future::join_all((0..40).map(take)).await;
+    assert_eq!(
+        client.query_one("SELECT units FROM stock", &[]).await.unwrap().get::<_, i64>(0),
+        60
+    );
+}
+
+// Goal: the barrier's own rows cause no conflicts between steps that use different data.
+#[tokio::test]
+async fn unrelated_steps_run_once() {
+    let Some(database) = TestDatabase::open().await else { return };
+    database.act(&mut database.client().await, of_saga(request(Op::Action), 100)).await.unwrap();
+    let pool = database.pool(database.server.config()).connections(8);
+    let runs = std::cell::Cell::new(0);
+    let insert = async |saga| {
+        let mut client = pool.connect().await.unwrap();
+        let of = of_saga(request(Op::Action), saga);
+        let inserted = database.barrier.act(&mut client, of, async |db| {
+            runs.update(|count| count + 1);
+            insert_trace(db).await
+        });
+        assert_eq!(inserted.await.unwrap(), done());
+    };
+    futures_util::future::join_all((0..80).map(insert)).await;
+    assert_eq!(runs.get(), 80);
 }

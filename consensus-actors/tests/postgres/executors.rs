@@ -6,7 +6,7 @@ use consensus_actors::saga::{
     CoordinatorId, Guarded, Op, Request,
     postgres::{Abort, Error},
 };
-use tokio::sync::oneshot;
+use tokio::sync::Notify;
 use tokio_postgres::Transaction;
 
 use crate::postgres::database::{TestDatabase, done, insert_trace, of_saga, request, with_epoch};
@@ -53,7 +53,8 @@ async fn executor_commits_before_the_next_epoch_is_stored() {
     let hasty = database.barrier.clone().lock_timeout(Duration::from_millis(50));
     let other = with_epoch(of_saga(request(Op::Action), 8), 2);
     let act = database.barrier.act(&mut former, request(Op::Action), async |transaction| {
-        let early = hasty.act(&mut next, other, async |other| insert_trace(other).await).await;
+        let mut client = database.client().await;
+        let early = hasty.act(&mut client, other, async |other| insert_trace(other).await).await;
         assert!(matches!(early, Err(Error::Busy(_))), "{early:?}");
         insert_trace(transaction).await
     });
@@ -72,14 +73,14 @@ async fn suspended_executor_blocks_the_next_only_briefly() {
     let Some(database) = TestDatabase::open().await else { return };
     let (mut former, mut next) = (database.client().await, database.client().await);
     let brief = database.barrier.clone().idle(Duration::from_millis(300));
-    let (reached, reaches) = oneshot::channel();
+    let reached = Notify::new();
     let stands_still = brief.act(&mut former, request(Op::Action), async |transaction| {
         insert_trace(transaction).await?;
-        reached.send(()).unwrap();
+        reached.notify_one();
         std::future::pending::<Result<String, Abort>>().await
     });
     let goes_on = async {
-        reaches.await.unwrap();
+        reached.notified().await;
         database.act(&mut next, with_epoch(request(Op::Action), 2)).await
     };
     tokio::select! {

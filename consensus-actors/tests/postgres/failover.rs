@@ -12,12 +12,12 @@ use consensus_actors::{
     prelude::*,
     saga::{
         Op, Saga, SagaCx, StepOutcome,
-        postgres::{Barrier, Connection, Database, Error},
+        postgres::{Barrier, Connection, Database},
     },
     transaction::{Participant as _, TransactionId},
 };
 use tokio::time::{sleep, timeout};
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
 use crate::postgres::{
     bank::{Account, add_to_row, prepare},
@@ -289,53 +289,23 @@ async fn saga_survives_a_step_that_the_standby_lacks() {
     assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 2);
 }
 
-// Goal: a barrier also notices a cancelled commit on a client that hides the server's warning, with
-// and without the right to see the standby. An ordinary commit on that client succeeds, and is lost.
+// Goal: a step whose commit is cancelled fails, also when it is repeated. Without the server's
+// warning, it would count although the standby lacks it.
 #[tokio::test]
-async fn barrier_checks_the_commits_of_a_plain_client() {
+async fn mutant_of_the_barrier_loses_a_step() {
     let Some(pair) = Pair::start().await else { return };
     let barrier = Barrier::default();
-    let mut clients = Vec::new();
-    for (user, patience) in [("postgres", "0"), ("shop", "600ms")] {
-        let config = format!("{} user={user}", pair.primary.config());
-        let (mut client, socket) = tokio_postgres::connect(&config, NoTls).await.unwrap();
-        tokio::spawn(socket);
+    let act = async || {
+        let mut client = connect(&pair.connection_string()).await;
         let step = barrier.act(&mut client, request(Op::Action), async |db| insert_trace(db).await);
-        assert_eq!(step.await.unwrap(), done());
-        clients.push((client, patience));
-    }
-    freeze(&pair.sender);
-    for (client, patience) in &mut clients {
-        let undo = barrier.undo(client, request(Op::Undo), async |_, _: String| Ok(()));
-        let answer = pair.with_watchdog(patience, undo).await;
-        assert!(matches!(answer, Err(Error::Unreplicated)), "{answer:?}");
-        pair.with_watchdog("0", client.batch_execute("DELETE FROM trace")).await.unwrap();
-    }
-    let promoted = pair.fail_over("KILL").await;
-    assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 1);
-}
-
-// Goal: each check of a barrier is needed: without it, a step counts that the standby lacks.
-#[tokio::test]
-async fn mutants_of_the_barrier_lose_a_step() {
-    let Some(pair) = Pair::start().await else { return };
-    let barrier = Barrier::default();
-    let mut own = connect(pair.primary.config()).await;
-    let (mut plain, socket) = tokio_postgres::connect(pair.primary.config(), NoTls).await.unwrap();
-    tokio::spawn(socket);
-    let act = async |client: &mut Client| {
-        let step = barrier.act(client, request(Op::Action), async |db| insert_trace(db).await);
         pair.with_watchdog("0", step).await
     };
     freeze(&pair.sender);
-    act(&mut own).await.unwrap_err();
-    act(&mut plain).await.unwrap_err();
-
-    StandbyMutant::PositionUnchecked.put_back();
-    assert_eq!(act(&mut plain).await.unwrap(), done());
+    for _ in 0..3 {
+        act().await.unwrap_err();
+    }
     StandbyMutant::WarningIgnored.put_back();
-    own = connect(pair.primary.config()).await;
-    assert_eq!(act(&mut own).await.unwrap(), done());
+    assert_eq!(act().await.unwrap(), done());
     let promoted = pair.fail_over("KILL").await;
     assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 0);
 }
@@ -354,4 +324,18 @@ async fn mutant_of_the_participant_loses_an_ending() {
     eventually("a false success", async || roll_back().await.is_ok()).await;
     let promoted = pair.fail_over("KILL").await;
     assert_eq!(promoted.execute("SELECT FROM pg_prepared_xacts", &[]).await.unwrap(), 1);
+}
+
+// Goal: operators learn that a failover would lose data, also if the role has no special rights.
+#[tokio::test]
+async fn asynchronous_standbys_are_reported() {
+    let Some(pair) = Pair::start().await else { return };
+    let cluster = MemoryCluster::start(1).unwrap();
+    let ledger = cluster.nodes()[0].postgres("ledger", pair.connection_string()).await.unwrap();
+    ledger.get().in_doubt().await.unwrap();
+    assert_eq!(ledger.get().warning(), None);
+
+    pair.admin.batch_execute("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
+    pair.admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    eventually("the warning", async || ledger.get().warning().is_some()).await;
 }

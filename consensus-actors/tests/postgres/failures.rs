@@ -4,18 +4,19 @@ use std::sync::Arc;
 
 use consensus_actors::saga::{
     Guarded, Op, StepOutcome,
-    postgres::{Abort, Error},
+    postgres::{Abort, Connection, Error},
 };
-use tokio::sync::oneshot;
-use tokio_postgres::{Client, Transaction};
+use tokio::sync::Notify;
+use tokio_postgres::Transaction;
 
 use crate::postgres::{
     database::{TestDatabase, done, insert_trace, of_saga, request},
+    proxy::{self, Cut, Rule},
     server::Server,
 };
 
 /// Asserts that there is no effect, and that the step can still be carried out.
-async fn assert_may_be_tried_again(database: &TestDatabase, client: &mut Client) {
+async fn assert_may_be_tried_again(database: &TestDatabase, client: &mut Connection) {
     assert_eq!(database.count_traces("done").await, 0);
     assert_eq!(database.act(client, request(Op::Action)).await.unwrap(), done());
     assert_eq!(database.act(client, request(Op::Action)).await.unwrap(), done());
@@ -73,15 +74,15 @@ async fn step_with_too_large_output_is_rolled_back() {
 async fn dropped_effect_is_rolled_back() {
     let Some(database) = TestDatabase::open().await else { return };
     let mut client = database.client().await;
-    let (reached, reaches) = oneshot::channel();
+    let reached = Notify::new();
     let act = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
         insert_trace(transaction).await?;
-        reached.send(()).unwrap();
+        reached.notify_one();
         std::future::pending::<Result<String, Abort>>().await
     });
     tokio::select! {
         _ = act => panic!("it never ends"),
-        reached = reaches => reached.unwrap(),
+        () = reached.notified() => {}
     }
     assert_may_be_tried_again(&database, &mut client).await;
 }
@@ -152,31 +153,53 @@ async fn killed_server_has_committed_all_or_nothing() {
 }
 
 // Goal: if the reply to a commit is lost, the next attempt finds the result.
-// Method: the commit waits in a deferred trigger until the connection of the program is closed.
 #[tokio::test]
 async fn commit_with_a_lost_reply_is_found() {
     let Some(database) = TestDatabase::open().await else { return };
-    let (mut client, connection) = database.connect().await;
-    let holder = database.client().await;
-    holder
-        .batch_execute(
-            "SELECT pg_advisory_lock(1717); \
-             CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS \
-             'BEGIN PERFORM pg_advisory_xact_lock(1717); RETURN NULL; END'; \
-             CREATE CONSTRAINT TRIGGER pause AFTER INSERT ON trace \
-             DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause()",
-        )
-        .await
-        .unwrap();
-    let cut = async {
-        database.wait_for_waiters("advisory", 1).await;
-        connection.abort();
-    };
-    let (told, ()) = tokio::join!(database.act(&mut client, request(Op::Action)), cut);
+    // The first request stores the epoch, in a commit of its own.
+    let first = of_saga(request(Op::Undo), 8);
+    database.undo(&mut database.client().await, first).await.unwrap();
+    let rule: Rule = Arc::new(|message| message.ends_with(b"COMMIT\0").then_some(Cut::Reply));
+    let port = proxy::start(&database.server.config().parse().unwrap(), rule).await;
+    let direct: tokio_postgres::Config = database.server.config().parse().unwrap();
+    let user = direct.get_user().unwrap_or("postgres");
+    let name = direct.get_dbname().unwrap_or(user);
+    let proxied = format!("host=127.0.0.1 port={port} user={user} dbname={name} sslmode=disable");
+    let mut client = database.pool(&proxied).connect().await.unwrap();
+    let told = database.act(&mut client, request(Op::Action)).await;
     assert!(matches!(told, Err(Error::Commit(_))), "{told:?}");
     assert_eq!(StepOutcome::<String>::from(told), StepOutcome::Unknown);
-    holder.batch_execute("SELECT pg_advisory_unlock(1717)").await.unwrap();
+    assert_eq!(database.count_traces("done").await, 1);
     let again = database.act(&mut database.client().await, request(Op::Action)).await;
     assert_eq!(again.unwrap(), done());
     assert_eq!(database.count_traces("done").await, 1);
+}
+
+// Goal: a pool hands out a connection again after a step, but not after a failure, nor after
+// statements of the program that may have left a transaction open.
+#[tokio::test]
+async fn only_healthy_connections_are_reused() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let pool = database.pool(database.server.config()).connections(1);
+    let connect = async || {
+        let client = pool.connect().await.unwrap();
+        let process: i32 = client.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
+        (client, process)
+    };
+    let (mut client, first) = connect().await;
+    database.act(&mut client, request(Op::Action)).await.unwrap();
+    drop(client);
+
+    let (mut client, second) = connect().await;
+    assert_eq!(second, first);
+    let fails = async |_: &mut Transaction<'_>| Err::<String, _>(Abort::failed("no rate"));
+    database.barrier.act(&mut client, of_saga(request(Op::Action), 8), fails).await.unwrap_err();
+    drop(client);
+
+    let (mut client, third) = connect().await;
+    assert_ne!(third, second);
+    database.act(&mut client, request(Op::Action)).await.unwrap();
+    client.batch_execute("BEGIN").await.unwrap();
+    drop(client);
+    assert_ne!(connect().await.1, third);
 }

@@ -82,6 +82,8 @@ const FILES: &str = r"
 /// The result is `yes`, `no`, or the option that our error must name although `psql` connects.
 const STRINGS: &str = r"
     yes | | $TCP
+    yes | | $TCP sslrootcert=root.crt
+    sslrootcert | | $TCP
     yes | | $TCP user=plain
     no  | PGSSLMODE=require | $TCP user=plain
     no  | PGREQUIRESSL=1 | $TCP user=plain
@@ -237,7 +239,13 @@ async fn strings_mean_what_they_mean_to_psql() {
     let mut differences = String::new();
     for row in STRINGS.trim().lines() {
         let [expected, variables, string] = Vec::from_iter(row.split('|')).try_into().unwrap();
-        differences.extend(setup.difference(expected.trim(), variables, string));
+        let expected = expected.trim();
+        // For a remote host, our default is stricter than psql's. Two rows above test that.
+        let chooses_tls = ["sslmode", "requiressl", "sslrootcert"]
+            .iter()
+            .any(|option| row.to_lowercase().contains(option));
+        let mode = if row.contains("$TCP") && !chooses_tls { "PGSSLMODE=prefer" } else { "" };
+        differences.extend(setup.difference(expected, &format!("{variables} {mode}"), string));
     }
     assert!(differences.is_empty(), "{differences}");
 }

@@ -177,3 +177,28 @@ async fn conflict_in_the_database_repeats_the_transaction() {
     assert_eq!(tries.load(Ordering::Relaxed), 2);
     assert_eq!(setup.bank.at("alice").balance().await.unwrap(), CENTS - 30);
 }
+
+// Goal: branches that read a row and then write it lose no update, and a caller reads its own
+// write as soon as its transaction has returned.
+#[tokio::test]
+async fn branches_that_read_and_write_lose_no_update() {
+    let Some(Setup { ledger, _cluster, bank, rows }) = Setup::open().await else { return };
+    let save = async |saver: usize| {
+        let account = bank.at(format!("saver-{saver}"));
+        account.add(CENTS).await.unwrap().unwrap();
+        let client = ledger.client().await;
+        for _ in 0..10 {
+            let row = rows.transaction(async |db: &mut Transaction<'_>| {
+                let saved: i64 = db.query_one("SELECT cents FROM account", &[]).await?.get(0);
+                db.execute("UPDATE account SET cents = $1", &[&(saved + 10)]).await?;
+                Ok(saved + 10)
+            });
+            let transfer = bank.transaction().call(account.add(-10)).branch(row);
+            let (_, written) = transfer.timeout("60s").commit().await.unwrap();
+            let read = client.query_one("SELECT cents FROM account", &[]).await.unwrap();
+            assert!(read.get::<_, i64>(0) >= written);
+        }
+    };
+    futures_util::future::join_all((0..4).map(save)).await;
+    assert_eq!(ledger.cents("bob").await, CENTS + 400);
+}

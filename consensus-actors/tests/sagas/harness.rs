@@ -244,13 +244,11 @@ async fn compensation_without_its_step_is_found() {
     assert!(broken.came().contains("[12, 100, 5, 5] are left"), "{broken}");
 }
 
-// Goal: a compensation that is carried out once for each key is found. When an operator retries it,
-// the key is a new one.
+// Goal: a service that recognizes only the key of a compensation undoes a step once, also when an
+// operator retries after lost replies.
 #[tokio::test]
-async fn repeated_compensation_is_found() {
-    let broken = failure_of(fetch(Flaw::GivesAnyway).fail_each_undo()).await;
-    assert_eq!(broken.run(), "no reply of undo of goods arrives, where ship is refused");
-    assert!(broken.came().contains("[12, 100, 5, 5] are left"), "{broken}");
+async fn retried_compensation_has_its_key() {
+    fetch(Flaw::GivesAnyway).fail_each_undo().await.unwrap();
 }
 
 // Goal: a step that answers a repeated request with another value is found.

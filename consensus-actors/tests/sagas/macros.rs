@@ -202,7 +202,7 @@ fn macro_generates_the_declared_graph() {
     assert_eq!((reserve.timeout, charge.timeout).0, Duration::from_secs(5));
     assert_eq!(charge.timeout, Duration::from_secs(4));
     assert_eq!(reserve.retry, Default::default());
-    assert_eq!((charge.retry.attempts_max, charge.retry.cap), (5, Duration::from_secs(1)));
+    assert_eq!((charge.retry.attempts_max, charge.retry.cap), (Some(5), Duration::from_secs(1)));
     assert!(graph.mermaid().contains("ship --> mail"), "{}", graph.mermaid());
 
     let graph = HTTPProbe::graph();

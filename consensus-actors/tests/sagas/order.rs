@@ -102,7 +102,7 @@ fn step(name: &str, class: Class, after: &[StepId]) -> Step {
         class,
         after: after.to_vec(),
         timeout: Duration::from_secs(5),
-        retry: Retry { attempts_max: 20, base, cap },
+        retry: Retry { attempts_max: Some(20), base, cap },
     }
 }
 

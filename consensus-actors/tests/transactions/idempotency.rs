@@ -26,20 +26,30 @@ async fn key_commits_once() {
     assert_eq!(bank.balance("frank").await, 1);
 }
 
-// Goal: a key is refused for other calls. After a refused transaction, the key can be used again.
+// Goal: a key is refused for other calls. A refusal is final for its calls, and leaves the key to
+// others, with and without a scope.
 #[tokio::test]
 async fn key_is_valid_for_its_calls() {
     let bank = Bank::open(4).await;
     let accounts = &bank.accounts[0];
-    let pay = |cents| {
-        let pay = accounts.transaction().call(accounts.at("alice").withdraw(cents));
-        pay.call(accounts.at("bob").deposit(cents)).key("order-17").commit()
-    };
-    assert_eq!(pay(5).await.unwrap_err().code(), Code::Refused);
-    accounts.at("alice").deposit(5).await.unwrap();
-    assert_eq!(pay(5).await.unwrap(), (0, 5));
-    assert_eq!(pay(6).await.unwrap_err().code(), Code::KeyReused);
-    assert_eq!(pay(5).await.unwrap(), (0, 5));
+    for (payer, has_scope) in [("alice", false), ("carol", true)] {
+        let payer = accounts.at(payer);
+        let pay = |cents| {
+            let pay = accounts.transaction().call(accounts.at("bob").deposit(cents));
+            let pay = pay.call(payer.withdraw(cents)).key("order-17");
+            if has_scope { pay.scope(&payer).commit() } else { pay.commit() }
+        };
+        let refusals = [pay(4).await.unwrap_err(), pay(3).await.unwrap_err()];
+        assert_eq!((refusals[0].code(), refusals[0].refused_call()), (Code::Refused, Some(1)));
+        payer.deposit(5).await.unwrap();
+        assert_eq!([pay(4).await.unwrap_err(), pay(3).await.unwrap_err()], refusals);
+
+        let replies = pay(5).await.unwrap();
+        assert_eq!(replies.1, 0);
+        assert_eq!(pay(6).await.unwrap_err().code(), Code::KeyReused);
+        assert_eq!(pay(5).await.unwrap(), replies);
+    }
+    assert_eq!(bank.balance("bob").await, 10);
 }
 
 // Goal: callers that use the same key at the same time commit one transaction. All of them get its

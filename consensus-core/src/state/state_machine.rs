@@ -1,6 +1,6 @@
 //! The interface of an application's state: a deterministic state machine, which is replicated.
 
-use std::{io::Read, marker::PhantomData};
+use std::{collections::BTreeMap, io::Read, marker::PhantomData};
 
 use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 /// The reason why an encoded state cannot be decoded as the requested type.
@@ -384,6 +384,7 @@ pub struct Cx<S = ()> {
     pub(super) is_undone_by_caller: bool,
     pub(crate) undo: Undo,
     pub(super) failure: Option<Failure>,
+    pub(super) rerun: Option<Box<Rerun>>,
     pub(super) secret: Option<Secret>,
     pub(super) bugs: Bugs<NodeMutant>,
     state: PhantomData<fn() -> S>,
@@ -400,6 +401,17 @@ pub(crate) enum Undo {
     Verified,
     /// The replica rebuilds it.
     ByReplica,
+}
+
+/// The errors of the parts of a command that have failed, by their order in it.
+pub type FailedParts = BTreeMap<usize, String>;
+
+/// What a command needs to run again without such parts. `undo/rerun.rs` explains that.
+#[derive(Debug, Default)]
+pub(crate) struct Rerun {
+    pub(super) failed_parts: FailedParts,
+    /// Whether the present run has added a part.
+    pub(super) is_requested: bool,
 }
 
 /// Where a command has failed.
@@ -490,6 +502,7 @@ impl Cx {
             is_undone_by_caller: false,
             undo: Undo::Never,
             failure: None,
+            rerun: None,
             secret: None,
             bugs: Bugs::default(),
             state: PhantomData,
@@ -533,6 +546,7 @@ impl Cx {
             is_undone_by_caller: false,
             undo: Undo::Never,
             failure: None,
+            rerun: None,
             secret: self.secret,
             bugs: self.bugs,
             state: PhantomData,

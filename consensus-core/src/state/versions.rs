@@ -34,6 +34,11 @@ impl Versions {
         self.framework >= 9
     }
 
+    /// Returns whether the refusal of a transaction is stored under its idempotency key.
+    pub fn keeps_refusals(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns whether a prepared branch can be tried again at a later time.
     pub fn retimes_branches(self) -> bool {
         self.framework >= 9

@@ -21,6 +21,7 @@ const COLLECTIONS: [&str; 4] = ["Vec", "VecDeque", "BTreeSet", "HashSet"];
 pub(crate) struct Index<'a> {
     function: &'a ImplItemFn,
     version: u32,
+    is_program_only: bool,
     /// The type of one value.
     value: &'a Type,
     values_per_state: Count,
@@ -42,7 +43,7 @@ impl<'a> Index<'a> {
     /// Reads a method as an index. Returns `None` if it is not marked as one, or is invalid.
     pub(crate) fn parse(function: &'a ImplItemFn, errors: &mut Errors) -> Option<Self> {
         let mut marks = function.attrs.iter().filter(|attribute| is_mark(attribute));
-        let version = parse_version(marks.next()?, errors);
+        let Options { version, is_program_only } = parse_options(marks.next()?, errors);
         if let Some(second) = marks.next() {
             errors.at(second, "one `#[index]` is enough");
         }
@@ -71,6 +72,7 @@ impl<'a> Index<'a> {
         (errors.count() == earlier_errors).then_some(Self {
             function,
             version,
+            is_program_only,
             value,
             values_per_state,
         })
@@ -96,20 +98,28 @@ impl<'a> Index<'a> {
     }
 }
 
-fn parse_version(mark: &Attribute, errors: &mut Errors) -> u32 {
-    let mut version = 1;
+/// What stands in the parentheses of `#[index(..)]`.
+struct Options {
+    version: u32,
+    is_program_only: bool,
+}
+
+fn parse_options(mark: &Attribute, errors: &mut Errors) -> Options {
+    let mut options = Options { version: 1, is_program_only: false };
     if matches!(mark.meta, Meta::Path(_)) {
-        return version;
+        return options;
     }
-    let Some(list) = errors.take(mark.meta.require_list()) else { return version };
+    let Some(list) = errors.take(mark.meta.require_list()) else { return options };
     for entry in Entry::parse_all(list.tokens.clone(), errors) {
         if entry.key == "version" {
-            version = errors.take(entry.version()).unwrap_or(version);
+            options.version = errors.take(entry.version()).unwrap_or(options.version);
+        } else if entry.key == "program_only" {
+            options.is_program_only = errors.take(entry.flag()).is_some();
         } else {
-            errors.push(entry.unknown(&["version"]));
+            errors.push(entry.unknown(&["version", "program_only"]));
         }
     }
-    version
+    options
 }
 
 /// Returns `T` if the method has the form `fn name(&self) -> T` or `fn name(&self, key: &str) -> T`.
@@ -213,6 +223,10 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
         let doc = ast::doc_text(index.function);
         let value_type = tokens::text(index.value);
         let body = state::digest(&tokens::text(&index.function.block));
+        let is_hidden_query = |query: &ast::Operation<'_>| {
+            query.program_only && *query.method() == index.function.sig.ident
+        };
+        let is_program_only = index.is_program_only || block.operations.iter().any(is_hidden_query);
         let parts = match peel(index.value) {
             Type::Tuple(tuple) if !tuple.elems.is_empty() => Vec::from_iter(&tuple.elems),
             single => vec![single],
@@ -225,6 +239,7 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
                 doc: #doc,
                 value_type: #value_type,
                 body: #body,
+                is_program_only: #is_program_only,
                 parts: &[#(#private::ValuePart::of::<#parts>()),*],
             }
         }

@@ -159,7 +159,7 @@ fn graph(saga: &Saga<'_>, options: &Options, private: &TokenStream) -> TokenStre
             Class::Retriable => quote!(Retriable),
         };
         let after = after.iter().map(|at| id(*at, private));
-        let max = retry.max.map(|max| quote!(attempts_max: #max,));
+        let max = retry.max.map(|max| quote!(attempts_max: ::core::option::Option::Some(#max),));
         let pauses = retry.backoff_ms.map(|(first, longest)| {
             quote! {
                 base: ::core::time::Duration::from_millis(#first),

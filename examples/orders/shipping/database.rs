@@ -10,10 +10,7 @@ use std::{
 
 use consensus_actors::{
     Error as NodeError, Result,
-    saga::postgres::{
-        self, Barrier, Connection, Error,
-        tokio_postgres::{Client, types::Type},
-    },
+    saga::postgres::{self, Barrier, Connection, Error, tokio_postgres::types::Type},
 };
 use tokio::time::timeout;
 
@@ -109,7 +106,7 @@ impl Database {
     }
 
     /// Creates the schema and its tables if they do not exist.
-    pub(super) async fn prepare(&self, client: &Client) -> Result<(), Error> {
+    pub(super) async fn prepare(&self, client: &Connection) -> Result<(), Error> {
         // The barrier records which steps were answered, so that a repeat sends no second parcel.
         self.barrier().create(client).await?;
         let schema = self.quoted();

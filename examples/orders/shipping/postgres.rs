@@ -1,34 +1,20 @@
 //! Parcels in a PostgreSQL database. A parcel and the record that its request was answered are
 //! written in one transaction.
 
-use std::{
-    future::Future,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::Future, time::Duration};
 
 use actix_web::http::StatusCode;
 use consensus_actors::saga::{
     Guarded, Request,
-    postgres::{
-        Barrier, Connection, Error,
-        tokio_postgres::{Client, types::Type},
-    },
+    postgres::{Barrier, Connection, Error, tokio_postgres::types::Type},
 };
-use tokio::{
-    sync::{OnceCell, Semaphore},
-    time::timeout,
-};
+use tokio::{sync::OnceCell, time::timeout};
 
 pub(crate) use super::database::Database;
 use super::{
     super::{book::Book, serve::Refusal, stock::Goods},
     Parcel,
 };
-
-/// The maximum number of connections, and so of requests that use the database at the same time.
-/// Other requests wait.
-const CONNECTIONS_MAX: usize = 8;
 
 /// The maximum time for a request to send a parcel, including all waiting. The caller does not wait
 /// longer.
@@ -47,9 +33,6 @@ pub(super) struct Parcels {
     barrier: Barrier,
     /// Set once the tables exist.
     prepared: OnceCell<()>,
-    permits: Semaphore,
-    /// Connections that are not in use.
-    idle: Mutex<Vec<Connection>>,
     count_request: String,
     insert_parcel: String,
     select_parcels: String,
@@ -64,8 +47,6 @@ impl Parcels {
         Self {
             barrier: database.barrier().lock_timeout(LOCK_TIME_LIMIT),
             prepared: OnceCell::new(),
-            permits: Semaphore::new(CONNECTIONS_MAX),
-            idle: Mutex::default(),
             count_request: format!(
                 "INSERT INTO {schema}.asked AS known (order_id, times) VALUES ($1, 1) \
                  ON CONFLICT (order_id) DO UPDATE SET times = known.times + 1"
@@ -92,7 +73,8 @@ impl Parcels {
         order: String,
         goods: Goods,
     ) -> actix_web::Result<Guarded<String>> {
-        let shipped = self.with_connection(async |client| {
+        let shipped = async {
+            let mut client = self.connect().await?;
             // This is a separate transaction, because a repeated request is counted too, but
             // changes nothing else.
             let counted = client.execute_typed(&self.count_request, &[(&order, Type::TEXT)]).await;
@@ -103,19 +85,20 @@ impl Parcels {
                 (&goods.sku as _, Type::TEXT),
                 (&units as _, Type::INT8),
             ];
-            let insert = self.barrier.act(client, of, async |transaction| {
+            let insert = self.barrier.act(&mut client, of, async |transaction| {
                 let row = transaction.query_typed_one(&self.insert_parcel, &values).await?;
                 Ok(format!("parcel-{}", row.try_get::<_, i64>(0)?))
             });
             insert.await
-        });
+        };
         with_timeout(SHIP_WITHIN, shipped).await
     }
 
     /// Reads the whole book for `/books`: the number of requests, and a line for each order. A line
     /// adds up all parcels of its order, so the audit sees if one was sent twice.
     pub(super) async fn book(&self) -> actix_web::Result<Book<Parcel>> {
-        let book = self.with_connection(async |client| {
+        let book = async {
+            let client = self.connect().await?;
             let read = async {
                 let asked = client.query_typed_one(&self.sum_requests, &[]).await?;
                 let asked = asked.try_get::<_, i64>(0)?.unsigned_abs();
@@ -134,36 +117,16 @@ impl Parcels {
                 Ok(book)
             };
             read.await.map_err(Error::Database)
-        });
+        };
         with_timeout(BOOK_WITHIN, book).await
     }
 
-    /// Calls `work` with a connection that no other request uses at the same time. Lost connections
-    /// are not used again, nor are those whose request was cancelled.
-    async fn with_connection<T>(
-        &self,
-        work: impl AsyncFnOnce(&mut Client) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let _permit = self.permits.acquire().await;
-        let mut client = match self.idle() {
-            Some(client) => client,
-            None => self.database.connect().await?,
-        };
+    /// Returns a connection that no other request uses at the same time.
+    async fn connect(&self) -> Result<Connection, Error> {
+        let client = self.database.connect().await?;
         // The first request that reaches the database creates the tables, if they are missing.
         self.prepared.get_or_try_init(async || self.database.prepare(&client).await).await?;
-        let done = work(&mut client).await;
-        // After an error, the server may be one that is no longer the primary.
-        if done.is_ok() {
-            self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(client);
-        }
-        done
-    }
-
-    /// Returns an unused connection, if there is one. Removes those that are lost.
-    fn idle(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|client| !client.is_closed());
-        idle.pop()
+        Ok(client)
     }
 }
 

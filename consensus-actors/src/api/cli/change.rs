@@ -147,7 +147,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
         return Ok(print_error(&body, output));
     }
     await_end(&request, addr, body, effect, until, output)
-        .map_err(|error| error.with_outcome(Outcome::Unknown))
+        .map_err(|error| error.having(Outcome::Unknown))
 }
 
 /// Repeats a request that the node has accepted with the answer `body`, until the change is done.

@@ -299,6 +299,6 @@ const COMMAND_ADVICE: &str = "the command may have been applied: check the state
 fn lost_answer(addr: &Endpoint, error: &ureq::Error, advice: &str) -> Error {
     error_before_sending(addr, error).unwrap_or_else(|| {
         let message = format!("the answer of the node at {addr} was lost: {error}; {advice}");
-        Error::new(Code::Unreachable, message).with_outcome(Outcome::Unknown)
+        Error::new(Code::Unreachable, message).having(Outcome::Unknown)
     })
 }

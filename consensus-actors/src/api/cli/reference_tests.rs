@@ -3,7 +3,10 @@
 use clap::{Command, CommandFactory};
 
 use super::options::Options;
-use crate::{api::http::routes::ROUTES, config::document::check_list};
+use crate::{
+    api::http::routes::{ROUTES, Seen},
+    config::document::check_list,
+};
 
 // Goal: the page has every code, with its doc comment.
 #[test]
@@ -27,11 +30,21 @@ fn page_lists_all_error_codes() {
 // Goal: the page has every route, with its role and its parameters.
 #[test]
 fn page_lists_all_routes() {
-    let mut table = "| request | role | parameters | |\n| --- | --- | --- | --- |\n".to_owned();
+    let mut table =
+        "| request | role | the rule sees | parameters | |\n| --- | --- | --- | --- | --- |\n"
+            .to_owned();
     for route in ROUTES {
         let role = route.role.map_or_else(|| "none".to_owned(), |role| role.to_string());
+        let seen = match route.seen {
+            Seen::Nothing => "nothing".to_owned(),
+            Seen::Calls => "each call".to_owned(),
+            Seen::Keys => "`scan`, to show keys".to_owned(),
+            Seen::Sagas(Some(operation)) => format!("`{operation}`"),
+            Seen::Sagas(None) => "the order".to_owned(),
+            Seen::Decision => format!("`{}`", route.name),
+        };
         table += &format!(
-            "| `{} {}` | {role} | {} | {} |\n",
+            "| `{} {}` | {role} | {seen} | {} | {} |\n",
             route.method,
             route.path,
             route.parameters.join(", "),

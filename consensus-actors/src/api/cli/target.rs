@@ -11,7 +11,7 @@ use crate::{
     config,
     config::{
         Key, Layers, Selector, Sources,
-        table::{ADDR, HTTP, HTTP_TLS, TLS_DIR, TOKEN_FILE},
+        table::{ADDR, HTTP, HTTP_TLS, TLS_DIR, TLS_MODE, TOKEN_FILE},
     },
 };
 
@@ -61,8 +61,9 @@ impl Target {
             Some(("http", address)) => (false, address),
             _ => {
                 let needs_tls = || {
-                    !is_loopback(written)
-                        || find(&HTTP_TLS.key).as_deref() == Some("true")
+                    let is_required = find(&TLS_MODE.key).is_none_or(|mode| mode == "required");
+                    find(&HTTP_TLS.key).map_or(is_required, |setting| setting == "true")
+                        || !is_loopback(written)
                         || find(&HTTP.key).is_some_and(|http| !is_loopback(&http))
                 };
                 (

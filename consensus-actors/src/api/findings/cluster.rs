@@ -863,6 +863,8 @@ fn check_services(status: &NodeStatus, out: &mut Findings) {
                 format!("service {name:?} is down or has branches in doubt"),
                 "start it, and run `tx list`",
             );
+        } else if let Some(warning) = &service.warning {
+            out.add(format!("service {name:?} reports: {warning}"), "correct its setup");
         }
     }
 }

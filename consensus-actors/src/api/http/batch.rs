@@ -135,7 +135,7 @@ fn describe_reply(reply: &[u8], to_json: json::ToJson, answer_bytes: usize) -> R
     if answer_bytes > ANSWER_BYTES_MAX && reply.len() > SHORT_REPLY_BYTES {
         let message = "the command was applied, but the answer has no room for its reply; send \
                        smaller batches";
-        return Err(Error::new(Code::TooLarge, message).with_outcome(Outcome::Applied));
+        return Err(Error::new(Code::TooLarge, message).having(Outcome::Applied));
     }
     Ok(format!(r#"{{"reply":{}}}"#, to_json(reply)?))
 }

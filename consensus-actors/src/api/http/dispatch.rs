@@ -25,7 +25,7 @@ use super::{
     auth::{self, Audit},
     connections,
     deadline::{Answering, ReadDeadline},
-    encoding, origin, routes, server, streams,
+    encoding, origin, routes, rule, server, streams,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -183,14 +183,15 @@ pub(super) async fn dispatch(
         (Err(error), _) => error.error_response(),
         (Ok(_), None) => page.unwrap_or_else(|| without_route(&node, &http)),
         (Ok(body), Some((route, path))) => {
-            let handled = (route.handler)(Request {
-                node,
-                http: http.clone(),
-                path,
-                body,
-                caller: exchange.caller.take(),
-            });
-            let handled = async { handled.await.unwrap_or_else(|error| error.error_response()) };
+            let caller = exchange.caller.take();
+            let request = Request { node, http: http.clone(), path, body, caller };
+            let handled = rule::check(route, &request).map(|()| (route.handler)(request));
+            let handled = async {
+                match handled {
+                    Ok(handler) => handler.await.unwrap_or_else(|error| error.error_response()),
+                    Err(refusal) => refusal.error_response(),
+                }
+            };
             if route.path.starts_with("/v1/") {
                 in_span(route.path, &http, handled).await
             } else {
@@ -270,7 +271,7 @@ pub(super) fn wrong_method(
     let right = methods.join(" or ");
     let allowed = methods.join(", ").replace("GET", if get_has_head { "GET, HEAD" } else { "GET" });
     let message = format!("{path} does not accept {}; use {right}", request.method());
-    let mut response = Error::new(Code::WrongMethod, message).error_response();
+    let mut response = Error::new(Code::WrongMethod, message).before_handler().error_response();
     response
         .headers_mut()
         .insert(ALLOW, HeaderValue::try_from(allowed).expect("methods are ASCII"));

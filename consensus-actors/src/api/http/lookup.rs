@@ -21,7 +21,7 @@ use crate::{
         suggest::listed,
     },
     group::calls::session::Past,
-    net::access::Reach,
+    net::access::Intent,
     replicated::lookup::plan::LookupPlan,
     schema::IndexType,
 };
@@ -66,8 +66,8 @@ fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
             arguments.push((name.strip_prefix("arg.").unwrap_or(&name).to_owned(), text));
         }
     }
-    let reach = Reach::of_lookup(&plan.request);
-    plan.request.query = authorized_query(request, &groups[0], reach, query, arguments)?;
+    let listing = Intent::lookup(&plan.request);
+    plan.request.query = authorized_query(request, &groups[0], listing, query, arguments)?;
     Ok(plan)
 }
 

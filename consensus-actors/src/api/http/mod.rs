@@ -44,6 +44,7 @@ mod reading;
 mod regions;
 mod replicas;
 pub(crate) mod routes;
+mod rule;
 #[cfg(feature = "workflows")]
 mod runs;
 mod sagas;

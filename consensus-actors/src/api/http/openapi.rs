@@ -106,7 +106,7 @@ impl Document {
         let interface = group.kind.state.interface;
         let key = if is_family { "/keys/{key}" } else { "" };
         let mut listings = vec![Listing::of_scan(name)];
-        listings.extend(group.kind.indexes.iter().map(|index| self.add_index(name, index)));
+        listings.extend(group.kind.offered_indexes().map(|index| self.add_index(name, index)));
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {

@@ -8,7 +8,52 @@ use crate::{
     base::error::{Code, Error},
 };
 
+tokio::task_local! {
+    static PROGRAM_ROUTE: ProgramRoute;
+}
+
+/// What the errors of one of the program's own routes depend on.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ProgramRoute {
+    /// Whether the handler may have changed something before its error, by any means.
+    pub(super) may_have_effects: bool,
+    pub(super) is_public: bool,
+}
+
+impl ProgramRoute {
+    /// Runs the program's middleware and handler. Whichever of them turns an error into a
+    /// response, the rules of this route apply.
+    pub(super) fn scope<F: Future>(self, handling: F) -> impl Future<Output = F::Output> {
+        PROGRAM_ROUTE.scope(self, handling)
+    }
+
+    pub(super) fn current() -> Self {
+        PROGRAM_ROUTE.try_get().unwrap_or_default()
+    }
+
+    /// Returns the text of an error for the caller. The framework's texts name groups, nodes and
+    /// databases, so for the public they go to the log instead.
+    pub(super) fn detail(self, error: &Error) -> &str {
+        if !self.is_public || error.is_for_public() {
+            return error.message();
+        }
+        // Refusals under overload come in floods, and have their own metrics.
+        if error.code() == Code::Busy {
+            tracing::debug!(?error, "a public request has failed");
+        } else {
+            tracing::info!(?error, "a public request has failed");
+        }
+        "the request has failed; the log of the service has the details"
+    }
+}
+
 impl Error {
+    /// Returns the outcome of the request that fails with this error.
+    fn outcome_of_request(&self) -> Outcome {
+        let is_known = self.is_outcome_stated() || !ProgramRoute::current().may_have_effects;
+        if is_known { self.outcome() } else { Outcome::Unknown }
+    }
+
     /// Returns the status that follows from the code and the outcome.
     fn default_status(&self) -> StatusCode {
         match self.code() {
@@ -61,7 +106,7 @@ impl Error {
             | Code::SessionExpired
             | Code::Stopping
             | Code::Starting
-            | Code::NoPart => match self.outcome() {
+            | Code::NoPart => match self.outcome_of_request() {
                 Outcome::NotApplied => StatusCode::SERVICE_UNAVAILABLE,
                 Outcome::Applied | Outcome::Unknown => StatusCode::GATEWAY_TIMEOUT,
             },
@@ -94,7 +139,9 @@ impl ResponseError for Error {
     fn error_response(&self) -> HttpResponse {
         let status = self.status_code();
         let mut response = HttpResponse::build(status);
-        if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
+        let will_pass =
+            matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
+        if will_pass && self.outcome_of_request() == self.outcome() {
             response.insert_header(("Retry-After", "1"));
         }
         if status == StatusCode::UNAUTHORIZED {
@@ -111,8 +158,8 @@ pub(super) fn document(error: &Error, status: StatusCode) -> String {
         title: status.canonical_reason().unwrap_or_default().into(),
         status: status.as_u16(),
         code: error.code().as_str().into(),
-        outcome: Some(error.outcome()),
-        detail: error.message().into(),
+        outcome: Some(error.outcome_of_request()),
+        detail: ProgramRoute::current().detail(error).into(),
         call: error.refused_call().map(|call| call + 1),
         reply: error.refusal_json(),
     };

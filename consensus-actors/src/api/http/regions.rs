@@ -8,6 +8,7 @@ use super::{
     Request,
     changes::{parse_member_id, progress},
     ok, read_parameters,
+    rule::{check_scan, hide_keys_of_regions, may_see_keys},
 };
 use crate::{
     answers::Done,
@@ -31,7 +32,9 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
             return Err(Error::new(Code::InvalidArgument, message));
         }
     }
-    Ok(HttpResponse::Ok().json(describe_regions(&request.node, only)))
+    let mut list = describe_regions(&request.node, only);
+    hide_keys_of_regions(&request, &mut list);
+    Ok(HttpResponse::Ok().json(list))
 }
 
 #[derive(Deserialize)]
@@ -44,11 +47,18 @@ struct ShowParameters {
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let ShowParameters { key } = read_parameters(&request.http, "?key=KEY, or no parameters")?;
     let name = match key {
-        Some(key) => region_of(&request.node, &request.path[0], &key).await?,
+        Some(key) => {
+            // The regions of chosen keys would reveal the boundaries.
+            if !may_see_keys(&request, &request.path[0]) {
+                check_scan(&request, &request.path[0], key.clone())?;
+            }
+            region_of(&request.node, &request.path[0], &key).await?
+        }
         None => request.path[0].clone(),
     };
-    let regions = describe_regions(&request.node, None).regions;
-    let region = regions.iter().find(|region| region.name == name);
+    let mut list = describe_regions(&request.node, None);
+    hide_keys_of_regions(&request, &mut list);
+    let region = list.regions.iter().find(|region| region.name == name);
     ok(region.ok_or_else(|| unknown_region(&name))?)
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn repair(request: Request) -> Result<HttpResponse> {
     let has_replaced =
         results.iter().any(|(_, result)| result.as_ref().is_ok_and(|done| done.replaced > 0));
     match answer_for_groups(&name, results) {
-        Err(error) if has_replaced => Err(error.with_outcome(Outcome::Unknown)),
+        Err(error) if has_replaced => Err(error.having(Outcome::Unknown)),
         answer => answer,
     }
 }

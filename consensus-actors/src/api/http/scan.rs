@@ -54,8 +54,8 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     }
     // A rule compares texts, and a range of numbers may have any of these.
     let texts = if plan.is_by_value() { KeyRange::default() } else { plan.unread_range() };
-    let reach = Reach::of_scan(&texts);
-    plan.range.query = authorized_query(&request, &groups[0], reach, query, arguments)?;
+    let listing = Intent::query("scan", Reach::of_scan(&texts));
+    plan.range.query = authorized_query(&request, &groups[0], listing, query, arguments)?;
     let to_json = has_query.then(|| (groups[0].kind.reply_to_json)(query));
     answer_with_page(plan.run().await?, to_json, &session)
 }
@@ -102,20 +102,20 @@ pub(super) async fn delete_prefix(request: Request) -> Result<HttpResponse> {
     answer_with_page(page, None, &session)
 }
 
-/// Checks that the caller may list the keys in `reach`, and may call the query `name` on them.
+/// Checks that the caller may list some keys, and may call the query `name` on them.
 /// Returns the encoded query, or `None` if `name` is empty.
 pub(super) fn authorized_query(
     request: &Request,
     group: &Group,
-    reach: Reach<'_>,
+    listing: Intent<'_>,
     name: &str,
     arguments: Vec<(String, String)>,
 ) -> Result<Option<Bytes>> {
-    authorize(&request.node, request.caller(), group, &Intent::query("scan", reach.clone()))?;
+    authorize(&request.node, request.caller(), group, &listing)?;
     if name.is_empty() {
         return Ok(None);
     }
-    authorize(&request.node, request.caller(), group, &Intent::query(name, reach))?;
+    authorize(&request.node, request.caller(), group, &Intent::query(name, listing.reach))?;
     // The query is encoded as a call to the empty key, and then that key is cut off.
     let arguments = Arguments::Text(arguments);
     let call = NamedCall { state: Some(""), name, arguments, eventual: Default::default() };

@@ -1,16 +1,16 @@
 //! The state of the node and its groups.
 
-use std::sync::Arc;
-
 use actix_web::HttpResponse;
 
-use super::{Request, changes, ok};
+use super::{
+    Request, changes, ok,
+    rule::{hide_keys_of_families, hide_keys_of_regions},
+};
 use crate::{
     answers::{Argument, Diagnoses, Groups, IndexRow, Interface, Operation, Overview},
     api::findings::{Findings, cluster::Cluster},
     base::error::Result,
     node::{
-        Shared,
         health::{diagnosis, overview, readiness::unready_reason, status::describe_node},
         membership::list::describe_members,
     },
@@ -42,23 +42,29 @@ pub(super) async fn readyz(request: Request) -> Result<HttpResponse> {
 /// Returns the state of the node and each of its groups. With `?diagnose=true`, `nodes` has the
 /// diagnoses of all nodes that answer.
 pub(super) async fn status(request: Request) -> Result<HttpResponse> {
-    let Request { node, http, .. } = request;
-    let arguments = super::url_arguments(&http).unwrap_or_default();
+    let arguments = super::url_arguments(&request.http).unwrap_or_default();
     if arguments.iter().any(|(name, value)| name == "diagnose" && value == "true") {
-        return ok(&diagnose(&node).await);
+        return ok(&diagnose(&request).await);
     }
-    ok(&describe_node(&node))
+    let mut status = describe_node(&request.node);
+    hide_keys_of_families(&request, &mut status.families);
+    ok(&status)
 }
 
-async fn diagnose(node: &Arc<Shared>) -> Diagnoses {
-    let diagnoses = diagnosis::with_placement(node).await;
+async fn diagnose(request: &Request) -> Diagnoses {
+    let node = &request.node;
+    let mut diagnoses = diagnosis::with_placement(node).await;
+    hide_keys_of_regions(request, &mut diagnoses.placement);
+    for status in &mut diagnoses.nodes {
+        hide_keys_of_families(request, &mut status.families);
+    }
     #[cfg(feature = "workflows")]
     let diagnoses = Diagnoses { workflows: super::runs::halted_runs(node).await, ..diagnoses };
     diagnoses
 }
 
 pub(super) async fn findings(request: Request) -> Result<HttpResponse> {
-    let answer = diagnose(&request.node).await;
+    let answer = diagnose(&request).await;
     let mut found = Findings::default();
     Cluster::new(&answer).check(&mut found);
     for group in answer.nodes[0].groups.iter().filter(|group| group.sagas && group.leader.is_some())
@@ -138,8 +144,7 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
             .map(describe)
             .collect()
     };
-    let offered_indexes = if group.kind.is_program_only { &[] } else { group.kind.indexes };
-    let indexes = offered_indexes.iter().map(|index| IndexRow {
+    let indexes = group.kind.offered_indexes().map(|index| IndexRow {
         name: index.definition.name.into(),
         version: index.definition.version,
         r#type: index.value_type.into(),

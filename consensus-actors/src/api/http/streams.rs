@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use super::{
-    Request, admin::roots, auth, calls, header, levels, read_parameters, url_arguments, user_routes,
+    Request, admin::roots, auth, calls, header, levels, problem::ProgramRoute, read_parameters,
+    url_arguments, user_routes,
 };
 use crate::{
     base::{
@@ -214,6 +215,7 @@ fn respond(
         to_json,
         session,
         check,
+        route: ProgramRoute::current(),
         checked_at: Instant::now(),
         chunk: RETRY.to_owned(),
     };
@@ -281,6 +283,7 @@ struct EventBody {
     /// If a watch belongs to a session, each answer has that session's next token.
     session: Arc<Past>,
     check: Check,
+    route: ProgramRoute,
     checked_at: Instant,
     /// The text that has not been sent yet.
     chunk: String,
@@ -324,7 +327,7 @@ impl EventBody {
     fn end_with(&mut self, error: &Error) {
         let problem = json!({
             "code": error.code().as_str(),
-            "detail": error.message(),
+            "detail": self.route.detail(error),
             "outcome": error.outcome(),
         });
         self.chunk += &format!("event: problem\ndata: {problem}\n\n");

@@ -11,12 +11,11 @@ use actix_web::HttpResponse;
 use consensus_core::{
     GroupId,
     eventual::SessionToken,
-    scan::KeyRange,
     transaction::{Answer, Decision, TransactionCommand, TransactionId},
 };
 use serde::{Deserialize, Deserializer};
 
-use super::{Request, deadline, header, levels, ok, read_parameters};
+use super::{Request, deadline, header, levels, ok, read_parameters, rule::may_see_keys};
 use crate::{
     answers::{Done, OpenTransaction, Replies, Transactions},
     base::{
@@ -210,7 +209,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
 fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Result<HttpResponse> {
     for OpenTransaction { group, locks, .. } in &mut transactions {
         if let Some(locks) = locks
-            && !may_list_all_keys(request, group)
+            && !may_see_keys(request, group)
         {
             locks.keys.clear();
         }
@@ -218,12 +217,6 @@ fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Res
     let unlisted_regions =
         describe_regions(&request.node, None).families.iter().map(|family| family.leaderless).sum();
     ok(&Transactions { transactions, unlisted_regions })
-}
-
-fn may_list_all_keys(request: &Request, group: &str) -> bool {
-    let Some(group) = request.node.groups.find(group) else { return false };
-    let scan = Intent::query("scan", Reach::of_scan(&KeyRange::default()));
-    authorize(&request.node, request.caller(), &group, &scan).is_ok()
 }
 
 fn read_id(text: &str) -> Result<TransactionId> {

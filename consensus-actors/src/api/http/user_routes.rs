@@ -38,7 +38,9 @@ use super::{
     connections::AllConnections,
     dispatch::{Exchange, Needs, dispatch, dispatch_public, wrong_method},
     origin::Hosts,
+    problem::ProgramRoute,
     routes::{RESERVED, ROUTES, is_reserved},
+    server,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -272,7 +274,8 @@ impl FromRequest for Caller {
             let AdmittedAs(role) = extensions.get_or_insert(AdmittedAs(principal.role));
             *role = principal.role.max(*role);
         }
-        ready(principal.map(|principal| Self { name: principal.name, role: principal.role }))
+        let caller = principal.map(|principal| Self { name: principal.name, role: principal.role });
+        ready(caller.map_err(Error::before_handler))
     }
 }
 
@@ -284,7 +287,8 @@ pub(super) fn check_role_again(request: &HttpRequest) -> Result {
     let Some(role) = request.extensions().get::<AdmittedAs>().map(|admitted| admitted.0) else {
         return Ok(());
     };
-    auth::authenticate(node_of(request)?, request)?.require(role)
+    let caller = auth::authenticate(node_of(request)?, request);
+    caller.and_then(|caller| caller.require(role)).map_err(Error::before_handler)
 }
 
 fn node_of(request: &HttpRequest) -> Result<&Arc<Shared>> {
@@ -374,10 +378,14 @@ async fn call_admitted(
     if guard.has_middleware {
         request.extensions_mut().insert(Verdict::Admitted);
     }
+    let route = ProgramRoute {
+        may_have_effects: !matches!(*request.method(), Method::GET | Method::HEAD),
+        is_public: server::is_public(request.request()),
+    };
     let mut returned_request = None;
     let request_for_span = request.request().clone();
     let traced = in_span(&guard.path, &request_for_span, async {
-        let handled = call(next, request).await;
+        let handled = route.scope(call(next, request)).await;
         returned_request = handled.request;
         handled.response
     });
@@ -424,14 +432,14 @@ async fn call(next: Next<BoxBody>, request: ServiceRequest) -> Handled {
         Some(Err(error)) => Handled { request: None, response: error.error_response() },
         None => {
             let error = Error::new(Code::Panicked, "the handler has panicked; see the node's log");
-            let response = error.with_outcome(Outcome::Unknown).error_response();
+            let response = error.having(Outcome::Unknown).error_response();
             Handled { request: None, response }
         }
     }
 }
 
 fn unfit(code: Code, part: &str, error: &dyn std::fmt::Display) -> actix_web::Error {
-    Error::new(code, format!("the {part} does not fit this route: {error}")).into()
+    Error::new(code, format!("the {part} does not fit this route: {error}")).before_handler().into()
 }
 
 fn configure_extractors(config: &mut web::ServiceConfig) {

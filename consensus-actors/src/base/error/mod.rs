@@ -36,19 +36,30 @@ pub struct Error {
     refusal_json: Option<Box<str>>,
     /// The HTTP status, if the application has chosen one.
     status: Option<StatusCode>,
+    /// Whether the outcome is that of a whole request to a route, and not just of one call.
+    is_outcome_stated: bool,
+    /// Whether the message is the program's own, or is only about the request.
+    is_for_public: bool,
 }
 
 impl Error {
     /// Creates an error with the outcome that the command was not applied.
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        let outcome = Outcome::NotApplied;
-        let message = message.into();
-        Self { code, outcome, message, refusal: None, refusal_json: None, status: None }
+        Self {
+            code,
+            outcome: Outcome::NotApplied,
+            message: message.into(),
+            refusal: None,
+            refusal_json: None,
+            status: None,
+            is_outcome_stated: false,
+            is_for_public: false,
+        }
     }
 
     /// Creates an error of the application, to return from `main` or from the handler of a route.
     pub fn application(message: impl fmt::Display) -> Self {
-        Self::new(Code::Application, message.to_string())
+        Self { is_for_public: true, ..Self::new(Code::Application, message.to_string()) }
     }
 
     /// Sets the HTTP status with which a route answers if its handler returns this error:
@@ -75,12 +86,32 @@ impl Error {
         Self::new(Code::Config, format!("{}: {reason}", path.display()))
     }
 
-    /// Sets whether the failed request has taken effect. A handler uses this if it fails after an
-    /// earlier call has succeeded, so that its caller does not take a retry for harmless.
+    /// States whether the failed request has taken effect. Without this, the error of a route's
+    /// handler has the outcome `unknown`, unless the method is GET or HEAD.
     #[must_use]
-    pub fn with_outcome(mut self, outcome: Outcome) -> Self {
+    pub fn with_outcome(self, outcome: Outcome) -> Self {
+        Self { is_outcome_stated: true, ..self.having(outcome) }
+    }
+
+    /// Sets the outcome of the call that has failed.
+    pub(crate) fn having(mut self, outcome: Outcome) -> Self {
         self.outcome = outcome;
         self
+    }
+
+    /// Marks the refusal of a request to a route, before its handler has run.
+    pub(crate) fn before_handler(self) -> Self {
+        Self { is_for_public: true, ..self.with_outcome(Outcome::NotApplied) }
+    }
+
+    pub(crate) fn is_outcome_stated(&self) -> bool {
+        self.is_outcome_stated
+    }
+
+    /// Returns whether the public may read the message.
+    pub(crate) fn is_for_public(&self) -> bool {
+        // The message of a refusal has only what the program's own command or service has said.
+        self.is_for_public || self.code == Code::Refused
     }
 
     /// Returns the error for a refused membership change of `group`.
@@ -234,7 +265,7 @@ impl Error {
             }
             _ => (Code::Deadline, error.to_string()),
         };
-        Self { code, outcome, message, refusal: None, refusal_json: None, status: None }
+        Self::new(code, message).having(outcome)
     }
 
     pub(crate) fn describe_rejection(rejection: Rejection) -> (Code, String) {
@@ -313,12 +344,12 @@ impl Error {
     pub(crate) fn without_token() -> Self {
         let message = "only commands and queries of a group with a log have a commit token; in an \
                        eventual group, use `.write(level).token()` or `.read(level).token()`";
-        Self::new(Code::InvalidArgument, message).with_outcome(Outcome::Applied)
+        Self::new(Code::InvalidArgument, message).having(Outcome::Applied)
     }
 
     /// Returns the error for a call that was in progress when the node began to stop.
     pub(crate) fn stopping(outcome: Outcome) -> Self {
-        Self::new(Code::Stopping, "the node is stopping; call another node").with_outcome(outcome)
+        Self::new(Code::Stopping, "the node is stopping; call another node").having(outcome)
     }
 }
 
@@ -334,6 +365,10 @@ pub(crate) struct ErrorFields {
     refusal_json: Option<Box<str>>,
     #[serde(skip)]
     status: Option<StatusCode>,
+    #[serde(skip)]
+    is_outcome_stated: bool,
+    #[serde(skip)]
+    is_for_public: bool,
 }
 
 impl fmt::Display for Error {

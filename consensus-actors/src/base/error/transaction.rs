@@ -46,7 +46,7 @@ impl Error {
         }
         let message =
             format!("the transaction is aborted, because of its call {}: {reason}", call + 1);
-        Self::new(code, message).with_outcome(Outcome::NotApplied)
+        Self::new(code, message).having(Outcome::NotApplied)
     }
 
     /// Turns the error of a request into that of the transaction which is aborted because of it.
@@ -66,7 +66,7 @@ impl Error {
     fn without_effect(self, result: &str, advice: &str) -> Self {
         let is_unanswered = matches!(self.code(), Code::Deadline | Code::SessionExpired);
         if !is_unanswered || self.outcome() == Outcome::NotApplied {
-            return self.with_outcome(Outcome::NotApplied);
+            return self.having(Outcome::NotApplied);
         }
         let cause = self.message().split("; ").next().unwrap_or_default();
         Self::new(

@@ -4,7 +4,7 @@ mod mutant;
 
 use std::{error::Error as StdError, fmt::Write, time::Duration};
 
-use tokio_postgres::{Client, Transaction, types::Type};
+use tokio_postgres::{Client, Transaction, error::SqlState, types::Type};
 
 pub use self::mutant::StandbyMutant;
 
@@ -14,12 +14,11 @@ pub use self::mutant::StandbyMutant;
 const CREATING: i64 = 0x5a6a_ba44_1e40;
 
 /// Makes the present transaction wait for the synchronous standbys, and warn if it stops waiting,
-/// whatever the role or the program has set. The first column says whether there are such standbys.
+/// whatever the role or the program has set.
 ///
 /// These are not settings of the session, because a pooler may give each transaction another one.
 pub(crate) const DURABLE_COMMIT: &str = "\
-    SELECT current_setting('synchronous_standby_names') <> '', \
-        set_config('client_min_messages', 'warning', true), \
+    SELECT set_config('client_min_messages', 'warning', true), \
         CASE WHEN current_setting('synchronous_commit') <> 'remote_apply' \
         THEN set_config('synchronous_commit', 'on', true) END";
 
@@ -87,6 +86,12 @@ impl Limits {
 /// together, and so are one transaction.
 pub(crate) fn creating(ddl: &str) -> String {
     format!("SELECT pg_advisory_xact_lock({CREATING});\n{ddl}")
+}
+
+/// Returns whether the server has ended a transaction in favour of a concurrent one.
+pub(crate) fn is_worth_repeating(error: &tokio_postgres::Error) -> bool {
+    let conflicts = [SqlState::T_R_SERIALIZATION_FAILURE, SqlState::T_R_DEADLOCK_DETECTED];
+    error.code().is_some_and(|code| conflicts.contains(code))
 }
 
 /// Returns a name as it is written in a statement.

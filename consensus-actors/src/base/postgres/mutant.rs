@@ -10,8 +10,6 @@ pub enum StandbyMutant {
     WarningIgnored,
     /// A branch that is gone on the primary counts as ended, whatever the standby has.
     RepeatUnconfirmed,
-    /// A barrier does not ask how far the standby is after a commit on the program's own client.
-    PositionUnchecked,
 }
 
 thread_local! {

@@ -125,6 +125,6 @@ pub(crate) fn decode<R: DeserializeOwned>(reply: &[u8]) -> Result<R> {
             "the reply cannot be decoded: {error}; use a client built from the same version as the \
              nodes"
         );
-        Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)
+        Error::new(Code::Undecodable, message).having(Outcome::Applied)
     })
 }

@@ -420,7 +420,7 @@ impl Retry {
         if error.outcome() != Outcome::NotApplied {
             self.outcome = error.outcome();
         }
-        let error = error.with_outcome(self.outcome);
+        let error = error.having(self.outcome);
         let may_new_routes_help = error.code() == Code::Moved || is_deleted || has_foreign_token;
         if !may_new_routes_help {
             return answer.send(Err(error));
@@ -438,7 +438,7 @@ impl Retry {
             if time_left.is_zero() {
                 // The token may be valid, so the caller gets an error that invites a retry.
                 let error = if has_foreign_token { self.router.moved() } else { error };
-                return answer.send(Err(error.with_outcome(self.outcome)));
+                return answer.send(Err(error.having(self.outcome)));
             }
             self.send_again(time_left, answer);
         });

@@ -176,6 +176,6 @@ impl Addressee {
             Failure::ReplyDropped => Code::AlreadyAnswered,
             Failure::Forbidden => Code::Forbidden,
         };
-        Error::new(code, format!("{:?}: {failure}", self.name)).with_outcome(failure.outcome())
+        Error::new(code, format!("{:?}: {failure}", self.name)).having(failure.outcome())
     }
 }

@@ -46,6 +46,8 @@ pub struct Access<'a> {
     /// The group or family.
     pub group: &'a str,
     /// The name of the command or query, or else `scan`, `events` or `delete`. A lookup is a `scan`.
+    /// For sagas it is `list`, `show` or an order, and for the group `decisions` it is `decide` or
+    /// `decided`.
     pub operation: &'a str,
     /// Whether the operation is a command.
     pub is_command: bool,
@@ -100,11 +102,18 @@ pub(crate) struct Intent<'a> {
     /// Whether it is the framework's `export`. A state may have an operation of that name too.
     pub(crate) is_export: bool,
     pub(crate) reach: Reach<'a>,
+    /// The index by which a lookup finds its keys.
+    pub(crate) index: Option<String>,
 }
 
 impl<'a> Intent<'a> {
     pub(crate) fn new(operation: &'a str, is_command: bool, reach: Reach<'a>) -> Self {
-        Self { operation, is_command, is_export: false, reach }
+        Self { operation, is_command, is_export: false, reach, index: None }
+    }
+
+    /// Returns the intent to list the keys of a lookup.
+    pub(crate) fn lookup(lookup: &Lookup) -> Self {
+        Self { index: Some(lookup.index.clone()), ..Self::query("scan", Reach::of_lookup(lookup)) }
     }
 
     pub(crate) fn export(reach: Reach<'a>) -> Self {

@@ -4,11 +4,12 @@
 //! turn, because that library knows fewer options, and waits for ever for a server that hangs.
 
 mod certificates;
-mod connection;
 mod connection_string;
 mod options;
 mod password_file;
+mod pool;
 mod servers;
+mod session;
 mod tls;
 
 use std::{
@@ -33,8 +34,11 @@ use tokio_postgres::{
     error::SqlState,
 };
 
-pub use self::connection::Connection;
-pub(crate) use self::{connection::Connector, options::Options};
+pub(crate) use self::{
+    options::Options,
+    pool::{Lease, Open, Pool},
+    session::{Connector, Session},
+};
 use self::{
     password_file::PasswordFile,
     servers::{Server, Wanted},
@@ -58,6 +62,8 @@ pub(crate) struct Dialer {
     wanted: Wanted,
     time_limit: Duration,
     encryption: Encryption,
+    /// Whether the options lack an `sslmode`, and `verify-full` is the default for them.
+    is_tls_implied: bool,
     password_file: PathBuf,
     /// The server that has fitted last. It is tried first, so that a failed one costs time only once.
     last_server: Mutex<Option<Server>>,
@@ -85,6 +91,7 @@ impl Dialer {
         own_tls: Option<Arc<dyn Connector>>,
     ) -> Result<Arc<Self>, String> {
         options.complete()?;
+        let is_tls_implied = options.imply_tls()?;
         let Options { config, wanted, tls, password_file } = options;
         let servers = Server::list(&config)?;
         let mode = config.get_ssl_mode();
@@ -95,7 +102,10 @@ impl Dialer {
         let encryption = match own_tls {
             Some(connector) => Encryption::Fixed(connector),
             None if is_plain => Encryption::Fixed(Arc::new(NoTls)),
-            None => Encryption::BuiltIn(TlsFiles::open(tls, &config)?),
+            None => {
+                let files = TlsFiles::open(tls, &config);
+                Encryption::BuiltIn(files.map_err(|reason| with_hint(reason, is_tls_implied))?)
+            }
         };
         let default_limit = if servers.len() > 1 { CONNECT_TIMEOUT / 2 } else { CONNECT_TIMEOUT };
         Ok(Arc::new(Self {
@@ -104,6 +114,7 @@ impl Dialer {
             config,
             servers,
             encryption,
+            is_tls_implied,
             password_file: password_file.unwrap_or_else(|| in_home(".pgpass")),
             last_server: Mutex::default(),
             plain_text_warning: Once::new(),
@@ -126,7 +137,7 @@ impl Dialer {
     pub(crate) async fn connect(
         self: &Arc<Self>,
         arbiter: Option<&ArbiterHandle>,
-    ) -> Result<Connection, String> {
+    ) -> Result<Session, String> {
         let permit = Arc::clone(&self.opening).acquire_owned().await;
         let (answer, answered) = oneshot::channel();
         let dialer = Arc::clone(self);
@@ -141,7 +152,7 @@ impl Dialer {
         answered.await.map_err(|_| STOPPING)?
     }
 
-    async fn search(self: Arc<Self>) -> Result<Connection, String> {
+    async fn search(self: Arc<Self>) -> Result<Session, String> {
         let dialer = Arc::clone(&self);
         let credentials =
             spawn_blocking(move || dialer.read_files()).await.map_err(|_| STOPPING)?;
@@ -198,7 +209,7 @@ impl Dialer {
         &self,
         server: &Server,
         Credentials { connector, passwords }: &Credentials,
-    ) -> Result<(Connection, Option<&'static str>), String> {
+    ) -> Result<(Session, Option<&'static str>), String> {
         let mut config = server.config(&self.config, passwords);
         // A program that brings its own library relies on its checks, whatever the mode is.
         let may_be_plain = config.get_ssl_mode() == SslMode::Prefer
@@ -219,7 +230,11 @@ impl Dialer {
                     reasons.join(", and without TLS: ")
                 })?
             }
-            Err(error) => return Err(full_message(&error)),
+            Err(error) => {
+                let needs_hint =
+                    self.is_tls_implied && error.code().is_none() && may_be_due_to_tls(&error);
+                return Err(with_hint(full_message(&error), needs_hint));
+            }
         };
         let mismatch = self.wanted.mismatch(&connection).await;
         Ok((connection, mismatch.map_err(|error| full_message(&error))?))
@@ -237,6 +252,17 @@ fn may_be_due_to_tls(error: &tokio_postgres::Error) -> bool {
     let of_socket = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     let is_down = of_socket.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused);
     !is_down && error.code().is_none_or(|code| of_login.contains(code))
+}
+
+/// Adds to an error what to do if the default for TLS is its cause.
+fn with_hint(reason: String, is_needed: bool) -> String {
+    if !is_needed {
+        return reason;
+    }
+    format!(
+        "{reason} (without `sslmode`, this server must prove its name by TLS: set `sslrootcert` \
+         to the file of its authority, or choose plain text with `sslmode=disable`)"
+    )
 }
 
 fn in_home(file: &str) -> PathBuf {

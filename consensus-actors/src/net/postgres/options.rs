@@ -9,7 +9,7 @@ use tokio_postgres::{
 
 use super::{
     connection_string::{self, Values},
-    servers::{Wanted, default_host},
+    servers::{Server, Wanted, default_host},
     tls::{Check, TlsOptions},
 };
 
@@ -131,6 +131,18 @@ impl Options {
             self.config.user(whoami::username().map_err(|_| "the option `user` is missing")?);
         }
         Ok(())
+    }
+
+    /// Chooses `verify-full` if there is no `sslmode`, and the password would leave this machine or
+    /// `sslrootcert` shows that the server is to be checked. Returns whether it has.
+    pub(super) fn imply_tls(&mut self) -> Result<bool, String> {
+        let has_mode = self.tls.check.is_some() || self.config.get_ssl_mode() != SslMode::Prefer;
+        let is_local = Server::list(&self.config)?.iter().all(Server::is_local);
+        if has_mode || (is_local && self.tls.roots.is_none()) {
+            return Ok(false);
+        }
+        self.set("sslmode", b"verify-full")?;
+        Ok(true)
     }
 
     fn has_host(&self) -> bool {
@@ -355,6 +367,32 @@ mod tests {
             "postgres://u:%ff%@a:1",
         ] {
             assert_eq!(Options::parse(text).unwrap().config, text.parse().unwrap(), "{text}");
+        }
+    }
+
+    // Goal: a password leaves the machine unchecked only if the program has said so.
+    #[test]
+    fn remote_servers_are_verified_by_default() {
+        let is_verified = |text| {
+            let mut options = Options::parse(text).unwrap();
+            options.imply_tls().unwrap();
+            options.config.get_ssl_mode() == SslMode::Require
+                && matches!(options.tls.check, Some(Check::IssuerAndName))
+        };
+        for text in [
+            "host=db",
+            "host=localhost,db",
+            "host=localhost.example",
+            "host=db hostaddr=127.0.0.1",
+            "host=localhost hostaddr=10.0.0.1",
+            "host=localhost sslrootcert=ca.pem",
+            "postgres://10.0.0.1",
+        ] {
+            assert!(is_verified(text), "{text}");
+        }
+        for text in ["host=/tmp,LOCALHOST,127.0.0.2,::1", "hostaddr=::1", "host=db sslmode=prefer"]
+        {
+            assert!(!is_verified(text), "{text}");
         }
     }
 

@@ -55,6 +55,16 @@ impl Server {
         matches!(self.host, Host::Unix(_))
     }
 
+    /// Returns whether the options say that this server is on this machine. What a name resolves
+    /// to does not count, because whoever forges the server can forge that too.
+    pub(super) fn is_local(&self) -> bool {
+        let Host::Tcp(name) = &self.host else { return true };
+        let is_loopback = |address: IpAddr| address.is_loopback();
+        let has_local_name =
+            name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(is_loopback);
+        has_local_name && self.address.is_none_or(is_loopback)
+    }
+
     /// Returns a server for each address of this one's name.
     pub(super) async fn resolve(&self) -> io::Result<Vec<Self>> {
         let (Host::Tcp(name), None) = (&self.host, self.address) else {

@@ -49,7 +49,7 @@ impl SeedId {
         self.restore.get()
     }
 
-    pub(super) fn restored_at(&self) -> Option<u64> {
+    pub(crate) fn restored_at(&self) -> Option<u64> {
         self.restore().map(|restore| restore.at)
     }
 

@@ -25,7 +25,8 @@ use crate::{
 
 impl Node {
     /// Sets a rule for the commands and queries that arrive over HTTP or from
-    /// [`Client::connect`](crate::Client::connect), also within transactions. A call needs both the
+    /// [`Client::connect`](crate::Client::connect), also within transactions, and for the
+    /// requests about sagas and decisions. A call needs both the
     /// caller's [`Role`] and the consent of the rule, even an operator's call. Calls within this
     /// process are not checked. [`Access::is_within`] keeps a tenant to the keys with its prefix.
     ///
@@ -77,20 +78,33 @@ pub(crate) fn authorize(
         false if is_export => Role::Operate,
         false => Role::Read,
     })?;
-    let is_program_only = group.kind.is_for_program_only(operation) && !is_export;
-    if is_program_only && !KnownBug::ProgramOnlyIgnored.is_back() {
+    // Conditions and cursors reveal the values of an index.
+    let closed = match intent.index.as_deref() {
+        Some(index) if group.kind.is_closed_index(index) => Some(index),
+        Some(_) | None => {
+            (group.kind.is_for_program_only(operation) && !is_export).then_some(operation)
+        }
+    };
+    if let Some(closed) = closed
+        && !KnownBug::ProgramOnlyIgnored.is_back()
+    {
         let message = format!(
-            "{operation:?} of {:?} is `program_only`, so only the program itself may call it; use \
+            "{closed:?} of {:?} is `program_only`, so only the program itself may call it; use \
              one of the program's own routes",
             family_or_own_name(&group.name)
         );
         return Err(Error::new(Code::Forbidden, message));
     }
+    ask_rule(node, principal, &describe_access(principal, group, intent))
+}
+
+/// Checks a request against the application's rule alone.
+pub(crate) fn ask_rule(node: &Shared, principal: &Principal, access: &Access<'_>) -> Result {
     let Some(rule) = lock(&node.security.rule).clone() else { return Ok(()) };
-    let access = describe_access(principal, group, intent);
-    if catch_unwind(AssertUnwindSafe(|| rule(&access))).unwrap_or(false) {
+    if catch_unwind(AssertUnwindSafe(|| rule(access))).unwrap_or(false) {
         return Ok(());
     }
+    let operation = access.operation;
     let for_keys = match (access.key, access.range) {
         (Some(key), _) => format!(" for the key {key:?}"),
         (None, Some(range)) => format!(" with the prefix {:?}", range.prefix),
@@ -145,8 +159,9 @@ pub(in crate::node) fn authorize_request(
         tracing::info!(target: "audit", ?caller, group = group.name, ?admin, "requested");
         return principal.require(Role::Operate);
     }
-    let has_program_only =
-        group.kind.is_program_only || !group.kind.program_only_operations.is_empty();
+    let has_program_only = group.kind.is_program_only
+        || !group.kind.program_only_operations.is_empty()
+        || group.kind.indexes.iter().any(|index| index.is_program_only);
     let is_unrestrained =
         principal.role == Role::Operate && !has_program_only && lock(&node.security.rule).is_none();
     let is_framework_query =

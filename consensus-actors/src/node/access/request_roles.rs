@@ -95,8 +95,9 @@ fn query_intents(
         }
         Some(Intent::query(find(interface.queries, query)?, reach))
     };
-    let listing = |query_for_each_key: Option<&[u8]>, reach: Reach<'static>| {
-        let mut intents = vec![Intent::query("scan", reach.clone())];
+    let listing = |query_for_each_key: Option<&[u8]>, scan: Intent<'static>| {
+        let reach = scan.reach.clone();
+        let mut intents = vec![scan];
         if let Some(query) = query_for_each_key {
             intents.push(named(query, reach)?);
         }
@@ -108,10 +109,10 @@ fn query_intents(
     };
     match inner {
         Some(EffectQuery::Scan(range) | EffectQuery::ScanDown(range)) => {
-            listing(range.query.as_deref(), Reach::of_scan(&range))
+            listing(range.query.as_deref(), Intent::query("scan", Reach::of_scan(&range)))
         }
         Some(EffectQuery::Lookup(lookup)) => {
-            listing(lookup.query.as_deref(), Reach::of_lookup(&lookup))
+            listing(lookup.query.as_deref(), Intent::lookup(&lookup))
         }
         Some(EffectQuery::Events { key, .. }) => {
             Some(vec![Intent::query("events", Reach::of_key(key))])

@@ -69,7 +69,7 @@ pub(crate) async fn resume(
         if Instant::now() >= until {
             let message = "regions are being split or merged, and may still be suspended; call \
                            again, if necessary after `regions pause`";
-            return Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown));
+            return Err(Error::new(Code::Deadline, message).having(Outcome::Unknown));
         }
         sleep(PAUSE).await;
     }

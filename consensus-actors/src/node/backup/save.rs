@@ -186,15 +186,18 @@ pub(super) async fn backup_beyond(
         warnings.push(format!("{peer} has not listed its groups and decisions"));
     }
     if inventory.lacks_acceptors {
-        warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
+        return Err(refusal(
+            "too few nodes have listed their decisions; start the nodes that are down, or read \
+             docs/decisions.md if they are lost",
+        ));
     }
     let mut decisions = node.seed.as_ref().map(|seed| seed.decisions.clone()).unwrap_or_default();
     let is_new = |name: &str| !increment.known_decisions.contains(&hash_of_decision(name));
     decisions.retain(|name, _| is_new(name));
     let names = Vec::from_iter(inventory.decisions.into_iter().filter(|name| is_new(name)));
-    if let Err(error) = read_decisions(node, &names, &mut decisions).await {
-        warnings.push(format!("decisions are missing: {error}"));
-    }
+    read_decisions(node, &names, &mut decisions)
+        .await
+        .map_err(|error| refusal(format!("the decisions cannot be read: {}", error.message())))?;
     let indexes = states.iter().map(|copy| copy.index.0).chain(marks.iter().map(|mark| mark.index));
     let header = Header {
         cluster: node.cluster.to_string(),
@@ -293,7 +296,7 @@ async fn read_groups(node: &Shared, directory: &Directory) -> Result<Vec<GroupRe
             match read_group(&group).await {
                 Ok(reading) => Ok(Some(reading)),
                 Err(_) if node.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
-                Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
+                Err(error) => Err(error.having(Outcome::NotApplied)),
             }
         });
     Ok(join_all(reads).await?.into_iter().flatten().collect())
@@ -414,7 +417,7 @@ async fn join_all<T>(
 async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
     join_all(groups.values().map(|group| group.read_index()))
         .await
-        .map_err(|error| error.with_outcome(Outcome::NotApplied))
+        .map_err(|error| error.having(Outcome::NotApplied))
 }
 
 /// Waits until the eventual groups have all writes that were acknowledged at a quorum before. Their
@@ -458,7 +461,7 @@ async fn check_room_for_records(groups: &Groups, platform: &dyn Platform) -> Res
 }
 
 impl Backup {
-    /// Returns whether the backup may lack decisions or groups.
+    /// Returns whether the backup may lack groups.
     #[cfg(test)]
     pub(crate) fn has_warnings(&self) -> bool {
         !self.header.warnings.is_empty()

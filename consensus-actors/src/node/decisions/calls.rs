@@ -198,7 +198,7 @@ pub(crate) async fn decide(
             if confirm_lost_acceptors(node).await
                 && !matches!(node.acceptors.route(&name), Route::Decided(_))
             {
-                return Err(Error::acceptors_lost().with_outcome(outcome));
+                return Err(Error::acceptors_lost().having(outcome));
             }
             outcome = if value.is_some() { Outcome::Unknown } else { outcome };
             let answer = tokio::select! {
@@ -232,7 +232,7 @@ pub(crate) async fn decide(
     {
         message = format!("{message}. Also, {mismatch}");
     }
-    Err(Error::new(Code::Deadline, message).with_outcome(outcome))
+    Err(Error::new(Code::Deadline, message).having(outcome))
 }
 
 /// Makes one attempt with this node's roles, or else with those of each peer.

@@ -88,7 +88,7 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
         // A new branch is left to its coordinator for one pause.
         let mut old = in_doubt.clone();
         old.retain(|branch| before.contains(branch));
-        services.note_answer(&name, old.len());
+        services.note_answer(&name, old.len(), service.warning());
         let abandoned = find_abandoned(&node, &old).await.unwrap_or_default();
         let mut failure = None;
         let mut listed_at = Instant::now();

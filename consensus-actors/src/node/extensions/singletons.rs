@@ -2,9 +2,12 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, NodeId, ReadLevel, StateMachine,
+    client::Ask,
     effects::{EffectCommand, EffectQuery, NAME_BYTES_MAX},
+    replica::GroupCommand,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -17,10 +20,10 @@ use crate::{
     },
     group::calls::{
         call::{Call, Changes, ReadConsistency},
-        pending_call::{CallSink, HostedGroupInfo},
+        pending_call::{CallSink, HostedGroupInfo, PendingCall},
     },
     node::Node,
-    replicated::TypedClient,
+    replicated::{TypedClient, client::Client},
 };
 
 /// How often a node checks whether it must start or cancel a task.
@@ -42,16 +45,41 @@ impl FencingToken {
     pub fn number(&self) -> u64 {
         self.number
     }
+
+    fn fence(&self, command: Bytes) -> Bytes {
+        let Self { group, name, number } = self.clone();
+        EffectCommand::Fenced { group, name, token: number, command }.to_request()
+    }
 }
 
 impl<R, K: Changes> Call<R, K> {
     /// Applies the command only if no later run of the singleton has begun. Otherwise, and in any
     /// other group than the singleton's, the call fails with [`Code::Fenced`].
     pub fn fenced(self, token: &FencingToken) -> Call<R> {
-        let FencingToken { group, name, number } = token.clone();
-        self.wrapped(|command| {
-            EffectCommand::Fenced { group, name, token: number, command }.to_request()
-        })
+        self.wrapped(|command| token.fence(command))
+    }
+}
+
+/// The receiver of the calls of a singleton's client. It fences all commands.
+struct FencedSink {
+    group: Arc<dyn CallSink>,
+    token: FencingToken,
+}
+
+impl CallSink for FencedSink {
+    fn accept(self: Arc<Self>, mut call: PendingCall) {
+        // This leaves out a command that is fenced already, and the framework's own entries.
+        if let Ask::Command(command) | Ask::Keyed { command, .. } = &mut call.ask
+            && !GroupCommand::is_encoded_in(command)
+        {
+            *command = self.token.fence(command.clone());
+            call.may_batch = false;
+        }
+        Arc::clone(&self.group).accept(call);
+    }
+
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        self.group.group()
     }
 }
 
@@ -61,8 +89,10 @@ impl Node {
     /// Runs `task` while this node leads the group of `client`. Call it once on every node.
     ///
     /// The task is cancelled when the node stops leading. If it ends, fails or panics, it starts
-    /// again after a second. A paused node may still run its task when the next has begun, so only
-    /// the [token](Call::fenced) protects data. The task has a thread of its own.
+    /// again after a second. The task has a thread of its own.
+    ///
+    /// A paused node may still run its task when the next has begun. The group then refuses the
+    /// commands of the client that the task was given, with [`Code::Fenced`].
     ///
     /// # Errors
     /// [`Code::Config`] unless `client` comes from [`Node::host`], under a protocol with a log.
@@ -73,15 +103,16 @@ impl Node {
         task: impl AsyncFn(C, FencingToken) -> Result + Send + 'static,
     ) -> Result
     where
-        C: TypedClient<S> + Clone + Send + 'static,
+        C: TypedClient<S> + From<Client<S>> + 'static,
     {
         let sink = C::untyped(client).sink();
-        let client = client.clone();
+        let group = Arc::clone(&sink);
         let erase = || -> Task {
             let task = Rc::new(task);
-            Box::new(move |token| {
+            Box::new(move |token: FencingToken| {
                 let task = Rc::clone(&task);
-                let client = client.clone();
+                let fenced = FencedSink { group: Arc::clone(&group), token: token.clone() };
+                let client = C::from(Client::of_sink(Arc::new(fenced)));
                 Box::pin(async move { task(client, token).await })
             })
         };

@@ -151,5 +151,5 @@ fn undecodable(reason: &dyn std::fmt::Display) -> Error {
 fn too_slow(limit: Duration) -> Error {
     let message =
         format!("the handler took over {limit:?}; if it needs that, set `Sink::time_limit`");
-    Error::new(Code::Deadline, message).with_outcome(consensus_core::Outcome::Unknown)
+    Error::new(Code::Deadline, message).having(consensus_core::Outcome::Unknown)
 }

@@ -67,6 +67,7 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
                 name,
                 in_doubt: health.error.is_none().then_some(health.in_doubt),
                 error: health.error,
+                warning: health.warning,
             })
             .collect(),
         directory: describe_directory(node),

@@ -51,7 +51,7 @@ pub(crate) async fn found_family(
     let disk_error = |error: io::Error| {
         let message =
             format!("cannot read or write {FAMILIES_FILE} in {}: {error}", data.display());
-        Error::new(Code::Disk, message).with_outcome(Outcome::NotApplied)
+        Error::new(Code::Disk, message).having(Outcome::NotApplied)
     };
     let stored =
         if is_volatile { None } else { family_file::read(&data, name).map_err(disk_error)? };

@@ -150,7 +150,7 @@ async fn commit(
         || change_request.outgoing_member().is_some()
             && affected.iter().any(|group| group.unchanged_eventual().is_some());
     let of_later_step = |error: Error| {
-        if has_several_steps { error.with_outcome(Outcome::Unknown) } else { error }
+        if has_several_steps { error.having(Outcome::Unknown) } else { error }
     };
     if let Some(leaving) = member_to_drain(node, change_request) {
         // A removed node is cut off, so its successor joins and its replicas leave before that.
@@ -349,7 +349,7 @@ async fn change_each(
     }
     match refused {
         Some(error) if have_all_refused => Err(error),
-        Some(error) => Err(error.with_outcome(Outcome::Unknown)),
+        Some(error) => Err(error.having(Outcome::Unknown)),
         None => Ok(parts),
     }
 }

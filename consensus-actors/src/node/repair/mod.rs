@@ -143,7 +143,7 @@ pub(crate) async fn repair(
         Err(error) if replaced == 0 => Err(error),
         Err(error) => Err(error
             .with_prefix(&format!("after {replaced} states were replaced: "))
-            .with_outcome(Outcome::Unknown)),
+            .having(Outcome::Unknown)),
     }
 }
 

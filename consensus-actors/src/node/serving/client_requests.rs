@@ -163,7 +163,7 @@ async fn run_transaction(
     if replies.iter().map(Bytes::len).sum::<usize>() > REPLY_BYTES_MAX {
         let message =
             format!("the transaction is committed, but its replies exceed {REPLY_BYTES_MAX} bytes");
-        return Err(Error::new(Code::TooLarge, message).with_outcome(Outcome::Applied));
+        return Err(Error::new(Code::TooLarge, message).having(Outcome::Applied));
     }
     Ok(compact(&replies))
 }

@@ -50,7 +50,7 @@ impl Participant {
         statements: &impl AsyncFn(&mut Transaction<'_>) -> Result<T, Abort>,
     ) -> Result<Vote, Error> {
         let mut connection = self.shared.branches.connection().await?;
-        let outcomes = connection.outcomes();
+        let outcomes = self.shared.branches.opener().outcomes();
         let mut transaction = self.begin(&mut connection).await?;
         let result = catch_panic(statements(&mut transaction)).await.ok_or(Error::Panicked)?;
         let reply = result.and_then(|value| encode_outcome(&value).map_err(Abort::failed));
@@ -63,7 +63,7 @@ impl Participant {
     /// sent to another thread.
     pub(super) async fn run_text(&self, info: BranchInfo, statements: &str) -> Result<Vote, Error> {
         let mut connection = self.shared.branches.connection().await?;
-        let outcomes = connection.outcomes();
+        let outcomes = self.shared.branches.opener().outcomes();
         let transaction = self.begin(&mut connection).await?;
         let result = transaction.batch_execute(statements).await.map_err(Abort::from);
         let reply = result.and_then(|()| encode_outcome(&()).map_err(Abort::failed));

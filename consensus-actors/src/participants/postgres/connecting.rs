@@ -8,18 +8,13 @@ use tokio_postgres::{
     tls::{MakeTlsConnect, TlsConnect},
 };
 
-use super::{
-    Participant, Shared, TIME_LIMIT,
-    error::Error,
-    outcomes,
-    pool::{Opener, Pool},
-};
+use super::{Participant, Shared, TIME_LIMIT, error::Error, opener::Opener, outcomes};
 use crate::{
     base::{
         error::{Code, Error as NodeError, Result as NodeResult},
         postgres::Limits,
     },
-    net::postgres::{Connector, Dialer, Options},
+    net::postgres::{Connector, Dialer, Options, Pool},
     node::Node,
     transactions::service::Service,
 };
@@ -67,7 +62,7 @@ impl Node {
             is_lazy: false,
             connections: CONNECTIONS,
             limits: Limits::default(),
-            isolation_level: IsolationLevel::ReadCommitted,
+            isolation_level: IsolationLevel::Serializable,
             outcomes_kept: outcomes::KEPT,
         }
     }
@@ -111,10 +106,10 @@ impl Connecting {
         self
     }
 
-    /// Sets the isolation level of transactions in this database, `READ COMMITTED` by default.
+    /// Sets the isolation level of branches, `SERIALIZABLE` by default.
     ///
-    /// With `READ COMMITTED`, lock the rows that you read before you change others:
-    /// `SELECT .. FOR UPDATE`. With a higher level, transactions are repeated more often.
+    /// `READ COMMITTED` is faster on a row that many transactions change. It loses updates unless
+    /// each closure locks the rows that it reads, with `SELECT .. FOR UPDATE`.
     pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
         self.isolation_level = level;
         self
@@ -178,6 +173,7 @@ impl Connecting {
                 branches,
                 endings,
                 has_failed_ending: Default::default(),
+                has_only_asynchronous_standbys: Default::default(),
                 prepared: Default::default(),
                 unreadable: Default::default(),
             }),

@@ -8,7 +8,7 @@ use tokio_postgres::error::SqlState;
 use crate::{
     base::{
         error::{Code, Error as NodeError},
-        postgres::full_message,
+        postgres::{full_message, is_worth_repeating},
     },
     saga,
 };
@@ -59,9 +59,6 @@ pub enum Error {
     /// The server has not answered in time.
     #[error("the database did not answer within {0:?}")]
     Late(Duration),
-    /// The node is stopping.
-    #[error("the node is stopping; call another node")]
-    Stopping,
     /// No host has accepted a connection, or only a standby has.
     #[error("cannot connect to the database: {0}")]
     Unreachable(String),
@@ -97,12 +94,7 @@ impl Error {
     /// branch.
     pub(super) fn is_conflict(&self) -> bool {
         let Self::Database(error) = self else { return false };
-        let conflicts = [
-            SqlState::T_R_SERIALIZATION_FAILURE,
-            SqlState::T_R_DEADLOCK_DETECTED,
-            SqlState::LOCK_NOT_AVAILABLE,
-        ];
-        error.code().is_some_and(|code| conflicts.contains(code))
+        is_worth_repeating(error) || error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
     }
 }
 
@@ -119,13 +111,12 @@ impl From<Error> for NodeError {
             Error::TooMany => Code::Busy,
             Error::RolledBack { .. } => Code::UnknownTransaction,
             Error::Late(_) | Error::Unreplicated => Code::Deadline,
-            Error::Stopping => Code::Stopping,
             Error::Ended
             | Error::Panicked
             | Error::Failed(_)
             | Error::Database(_)
             | Error::Unreachable(_) => Code::Application,
         };
-        Self::new(code, error.to_string()).with_outcome(Outcome::Unknown)
+        Self::new(code, error.to_string()).having(Outcome::Unknown)
     }
 }

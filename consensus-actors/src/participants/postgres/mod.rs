@@ -44,11 +44,10 @@
 //! * Transactions are atomic, whichever process fails. The server prepares the branch
 //!   (`PREPARE TRANSACTION`), the home group decides, and then the server commits it or rolls it
 //!   back. A row that is part of the branch tells later whether it was committed.
-//! * In the database, transactions are as isolated as the level says that you
-//!   [choose](Connecting::isolation_level), `READ COMMITTED` by default. They are not strictly
-//!   serializable, as transactions of groups are.
-//! * A transaction returns when its decision is stored. A moment later the database commits.
-//!   Until then, a plain `SELECT` returns the old rows, and `SELECT .. FOR SHARE` waits.
+//! * In the database, branches are `SERIALIZABLE`, unless you
+//!   [choose](Connecting::isolation_level) another level.
+//! * A transaction returns when the database has committed, or has not answered for two seconds.
+//!   Until it has, a plain `SELECT` returns the old rows, and `SELECT .. FOR SHARE` waits.
 //! * If the server has synchronous standbys, a branch counts as prepared or ended only when they
 //!   have that, even if a timeout or an operator has cancelled the wait.
 //! * A prepared branch keeps its locks until the decision is known. If the home group has no
@@ -65,8 +64,8 @@ mod branch;
 mod connecting;
 mod error;
 mod names;
+mod opener;
 mod outcomes;
-mod pool;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,7 +82,7 @@ use tokio::time::timeout;
 pub use tokio_postgres;
 use tokio_postgres::{Client, IsolationLevel, error::SqlState, types::Type};
 
-use self::{branch::into_vote, pool::Pool};
+use self::{branch::into_vote, opener::Opener};
 pub use self::{connecting::Connecting, error::Error};
 pub use crate::saga::postgres::Abort;
 use crate::{
@@ -93,6 +92,7 @@ use crate::{
         sync::lock,
     },
     group::calls::encoding::decode,
+    net::postgres::Pool,
     transactions::{
         participant,
         participant::{BranchInfo, ParticipantFuture, Vote},
@@ -118,12 +118,14 @@ struct Shared {
     limits: Limits,
     isolation_level: IsolationLevel,
     /// The connections for the statements of branches.
-    branches: Pool,
+    branches: Pool<Opener>,
     /// The connections that end branches. They are separate, because statements may wait for locks
     /// that only the end of another branch releases.
-    endings: Pool,
+    endings: Pool<Opener>,
     /// Whether the end of a branch has failed, and the standbys have not been checked since then.
     has_failed_ending: AtomicBool,
+    /// Whether the server had standbys at the last check, and waited for none of them.
+    has_only_asynchronous_standbys: AtomicBool,
     /// The names of the branches that this process has prepared and not ended.
     prepared: Mutex<BTreeMap<TransactionId, String>>,
     /// The names that cannot be read, and were reported.
@@ -168,7 +170,7 @@ impl Participant {
     async fn end(&self, id: TransactionId, decision: Decision) -> Result<(), Error> {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
-        let outcomes = connection.outcomes();
+        let outcomes = shared.endings.opener().outcomes();
         let client = &*connection;
         let known = lock(&shared.prepared).remove(&id);
         let name = match known {
@@ -210,8 +212,10 @@ impl Participant {
     async fn list_in_doubt(&self) -> Result<Vec<BranchInfo>, Error> {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
-        let outcomes = connection.outcomes();
+        let outcomes = shared.endings.opener().outcomes();
         check_is_writable(&connection).await?;
+        let is_asynchronous = has_only_asynchronous_standbys(&connection).await;
+        shared.has_only_asynchronous_standbys.store(is_asynchronous, Relaxed);
         if shared.has_failed_ending.load(Relaxed) {
             let confirmed = timeout(TIME_LIMIT / 2, outcomes.await_standbys(&connection)).await;
             confirmed.map_err(|_| Error::Unreplicated)??;
@@ -276,6 +280,17 @@ async fn check_is_writable(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
+async fn has_only_asynchronous_standbys(client: &Client) -> bool {
+    // An ordinary role sees only the process and the name of each receiver of the server's log.
+    let question = "SELECT FROM pg_stat_replication \
+        WHERE current_setting('synchronous_standby_names') = '' \
+        AND application_name NOT IN ('pg_basebackup', 'pg_receivewal') \
+        AND NOT EXISTS (SELECT FROM pg_replication_slots \
+            WHERE active_pid = pid AND slot_type = 'logical')";
+    // Some managed servers hide these views.
+    client.query_typed(question, &[]).await.is_ok_and(|standbys| !standbys.is_empty())
+}
+
 /// Commits a prepared branch or rolls it back. Returns `false` if there is none.
 async fn end_prepared(client: &Client, name: &str, decision: Decision) -> Result<bool, Error> {
     let statement = match decision {
@@ -316,5 +331,11 @@ impl participant::Participant for Participant {
 
     fn in_doubt(&self) -> ParticipantFuture<'_, NodeResult<Vec<BranchInfo>>> {
         Box::pin(async move { Ok(self.within_time_limit(self.list_in_doubt()).await?) })
+    }
+
+    fn warning(&self) -> Option<String> {
+        let warning = "all standbys of the database are asynchronous, so a failover can lose the \
+                       rows of committed transactions; set `synchronous_standby_names`";
+        self.shared.has_only_asynchronous_standbys.load(Relaxed).then(|| warning.to_owned())
     }
 }

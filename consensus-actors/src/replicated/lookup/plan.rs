@@ -262,7 +262,7 @@ async fn ask(
         Refusal::Failed { .. } | Refusal::Unstable(_) => Code::Panicked,
     };
     let message = format!("the index `{}` {refusal}", request.index);
-    Err((part, Error::new(code, message).with_outcome(Outcome::NotApplied)))
+    Err((part, Error::new(code, message).having(Outcome::NotApplied)))
 }
 
 /// Returns whether a part can have keys with this prefix.

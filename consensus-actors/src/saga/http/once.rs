@@ -112,7 +112,7 @@ const WATCHED_MAX: usize = 4_096;
 pub struct Once {
     client: Client<Requests>,
     limit: Duration,
-    only_sagas: bool,
+    admits_others: bool,
     /// The runners that other requests wait for, and since when this process has known each of
     /// them.
     watched: Arc<Mutex<BTreeMap<Runner, Instant>>>,
@@ -120,8 +120,8 @@ pub struct Once {
 
 impl std::fmt::Debug for Once {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { limit, only_sagas, .. } = self;
-        write!(f, "Once(limit {limit:?}, only sagas: {only_sagas})")
+        let Self { limit, admits_others, .. } = self;
+        write!(f, "Once(limit {limit:?}, admits others: {admits_others})")
     }
 }
 
@@ -134,7 +134,7 @@ impl Once {
     pub async fn host(node: &Node, name: &str) -> Result<Self> {
         let client = node.host::<Requests>(name).await?;
         let limit = Duration::from_secs(15);
-        Ok(Self { client, limit, only_sagas: false, watched: Arc::default() })
+        Ok(Self { client, limit, admits_others: false, watched: Arc::default() })
     }
 
     /// Sets how long a request may take, 15 s by default. All nodes must set the same limit. A
@@ -147,11 +147,11 @@ impl Once {
         self
     }
 
-    /// Refuses requests that do not come from a saga, with 400. By default, they are passed on to
-    /// the handler.
+    /// Passes requests without the headers of a saga on to the handler, however often they arrive.
+    /// By default they get 400, so that a step that forgets its headers does not run unprotected.
     #[must_use]
-    pub fn only_sagas(mut self) -> Self {
-        self.only_sagas = true;
+    pub fn admit_other_callers(mut self) -> Self {
+        self.admits_others = true;
         self
     }
 
@@ -176,7 +176,7 @@ impl Once {
     pub(super) fn read_request(&self, headers: &HeaderMap) -> Result<Option<Request>, ActixError> {
         // Other clients may send an idempotency key too, so that header does not identify a saga.
         let of_saga = [SAGA_COORDINATOR, SAGA_EPOCH].iter().any(|name| headers.contains_key(*name));
-        if !of_saga && !self.only_sagas {
+        if !of_saga && self.admits_others {
             return Ok(None);
         }
         read(headers).map(Some).map_err(ErrorBadRequest)

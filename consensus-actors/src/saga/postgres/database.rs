@@ -1,21 +1,58 @@
 //! Opens the connections that a program passes to its barrier.
 
-use std::{fmt, sync::Arc};
-
-use tokio_postgres::Config;
-
-use super::{Connection, Error};
-use crate::{
-    base::error::{Code, Error as NodeError, Result as NodeResult},
-    net::postgres::{Dialer, Options},
+use std::{
+    fmt,
+    ops::{Deref, DerefMut},
+    sync::Arc,
+    time::Duration,
 };
 
-/// A database, as a connection string of libpq describes it.
+use tokio::time::timeout;
+use tokio_postgres::{Client, Config};
+
+use super::Error;
+use crate::{
+    base::error::{Code, Error as NodeError, Result as NodeResult},
+    net::postgres::{Dialer, Lease, Open, Options, Pool, Session},
+};
+
+/// The default limit of connections. Several processes then fit into a server's default of 100.
+const CONNECTIONS: usize = 20;
+
+/// How long a caller waits for a connection that another one uses.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A pool of connections to a database, as a connection string of libpq describes it.
 ///
 /// Unlike [`tokio_postgres::connect`], it has libpq's options and TLS, and turns to the next host if
-/// one hangs. Its clones remember together which host has answered last, so create it only once.
+/// one hangs. Its clones share their connections, so create it only once.
 #[derive(Clone)]
-pub struct Database(Arc<Dialer>);
+pub struct Database(Pool<Opener>);
+
+#[derive(Clone)]
+struct Opener(Arc<Dialer>);
+
+impl Open for Opener {
+    type Error = String;
+
+    async fn open(&self) -> Result<Session, String> {
+        self.0.connect(None).await
+    }
+}
+
+/// A connection to a database, which dereferences to a client of [`tokio_postgres`].
+///
+/// If its last use was a call of a [`Barrier`](super::Barrier) that returned `Ok`, dropping it
+/// returns it to its pool. Otherwise that cancels its statement and closes its socket.
+///
+/// If the server stops waiting for its synchronous standby during a commit, the connection closes,
+/// so that the commit returns an error. Other clients hide that, which is why a barrier takes none.
+pub struct Connection {
+    lease: Lease<Opener>,
+    pool: Pool<Opener>,
+    /// Whether a call of a barrier has begun, and has not succeeded.
+    is_in_step: bool,
+}
 
 impl Database {
     /// Reads a connection string, `host=localhost user=shop` or a URL. It does not connect yet.
@@ -39,20 +76,79 @@ impl Database {
         };
         let mut options = Options::parse(connection_string).map_err(invalid)?;
         change(&mut options.config);
-        Dialer::new(options, None).map(Self).map_err(invalid)
+        let dialer = Dialer::new(options, None).map_err(invalid)?;
+        Ok(Self(Pool::new(Opener(dialer), CONNECTIONS)))
     }
 
-    /// Opens a connection, which works as long as the caller's runtime does.
+    /// Sets how many connections may be open at once, 20 by default.
+    #[must_use]
+    pub fn connections(self, connections: usize) -> Self {
+        Self(Pool::new(self.0.opener().clone(), connections))
+    }
+
+    /// Returns an unused connection, or opens one, which works as long as the caller's runtime
+    /// does. Waits while all are in use.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no host accepts the connection.
+    /// [`Error::Unreachable`] if no host accepts the connection, or if none becomes free.
     pub async fn connect(&self) -> Result<Connection, Error> {
-        self.0.connect(None).await.map_err(Error::Unreachable)
+        let time_limit = self.0.opener().0.search_time().saturating_add(WAIT_MAX);
+        let Ok(lease) = timeout(time_limit, self.0.connection()).await else {
+            let reason = "all connections are in use; drop each after its step, or allow more with \
+                          Database::connections";
+            return Err(Error::Unreachable(reason.to_owned()));
+        };
+        let lease = lease.map_err(Error::Unreachable)?;
+        Ok(Connection { lease, pool: self.0.clone(), is_in_step: false })
+    }
+}
+
+impl Connection {
+    /// Notes that a call of a barrier begins.
+    pub(super) fn begin_step(&mut self) -> &mut Client {
+        self.is_in_step = true;
+        &mut self.lease
+    }
+
+    /// Notes that it has succeeded, so that the session is healthy and in no transaction.
+    pub(super) fn end_step(&mut self) {
+        self.is_in_step = false;
+        self.lease.keep();
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // If the server hangs or is no longer the primary, each idle connection would cost the
+        // step another attempt.
+        if self.is_in_step {
+            self.pool.close_idle_connections();
+        }
+    }
+}
+
+impl Deref for Connection {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.lease
+    }
+}
+
+impl DerefMut for Connection {
+    fn deref_mut(&mut self) -> &mut Client {
+        &mut self.lease
     }
 }
 
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Database").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }

@@ -6,7 +6,7 @@ use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use tokio_postgres::error::SqlState;
 
 use super::super::{Guarded, PAYLOAD_BYTES_MAX, StepOutcome, Undo};
-use crate::base::postgres::full_message;
+use crate::base::postgres::{full_message, is_worth_repeating};
 
 /// Why a step was neither carried out nor refused. The outcome is unknown: the step is requested
 /// again, and the barrier then finds whatever was committed.
@@ -52,15 +52,24 @@ pub enum Error {
     /// No host has accepted a connection.
     #[error("cannot connect to the database: {0}")]
     Unreachable(String),
-    /// The step is committed on the server, but a failover may still lose it.
-    #[error(
-        "the synchronous standby of the database has not confirmed the commit; send the request \
-         again, and if the standby is only slow, grant pg_read_all_stats to the database user"
-    )]
-    Unreplicated,
 }
 
 impl Error {
+    /// Returns whether the server has rolled the step back in favour of a concurrent transaction.
+    pub(super) fn is_conflict(&self) -> bool {
+        match self {
+            Self::Database(error) | Self::Commit(error) => is_worth_repeating(error),
+            // `map_err(Abort::failed)` takes any error.
+            Self::Effect(error) => error.downcast_ref().is_some_and(is_worth_repeating),
+            Self::Busy(_)
+            | Self::NoTables(_)
+            | Self::Unencodable(_)
+            | Self::TooLarge(_)
+            | Self::Odd(_)
+            | Self::Unreachable(_) => false,
+        }
+    }
+
     /// Converts an error of one of the barrier's own statements.
     pub(super) fn of_statement(error: tokio_postgres::Error, lock_timeout: Duration) -> Self {
         match error.code() {
@@ -97,8 +106,7 @@ impl ResponseError for Error {
             | Self::Database(_)
             | Self::Commit(_)
             | Self::Effect(_)
-            | Self::Unreachable(_)
-            | Self::Unreplicated => StatusCode::SERVICE_UNAVAILABLE,
+            | Self::Unreachable(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::NoTables(_) | Self::Unencodable(_) | Self::TooLarge(_) | Self::Odd(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }

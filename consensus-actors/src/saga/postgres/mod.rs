@@ -7,11 +7,10 @@
 //! ```no_run
 //! use consensus_actors::saga::{
 //!     SagaCx, StepOutcome, Undo,
-//!     postgres::{Abort, Barrier},
+//!     postgres::{Abort, Barrier, Connection},
 //! };
-//! use tokio_postgres::Client;
 //!
-//! async fn book(cx: &SagaCx, client: &mut Client, goods: i64) -> StepOutcome<i64> {
+//! async fn book(cx: &SagaCx, client: &mut Connection, goods: i64) -> StepOutcome<i64> {
 //!     let barrier = Barrier::default();
 //!     barrier
 //!         .act(client, cx.request(), async |transaction| {
@@ -25,7 +24,7 @@
 //!         .into()
 //! }
 //!
-//! async fn put_back(cx: &SagaCx, client: &mut Client) -> Undo {
+//! async fn put_back(cx: &SagaCx, client: &mut Connection) -> Undo {
 //!     let barrier = Barrier::default();
 //!     barrier
 //!         .undo(client, cx.request(), async |transaction, goods: i64| {
@@ -41,8 +40,9 @@
 //! # What holds
 //!
 //! * An effect is committed only once and in the right order, by the rules of
-//!   [`consensus_core::saga::Barrier`]. The transaction uses `READ COMMITTED`, whatever the default
-//!   of the session is.
+//!   [`consensus_core::saga::Barrier`].
+//! * The transaction is `SERIALIZABLE`, unless you [choose](Barrier::isolation_level) another level.
+//!   After a conflict with another transaction, the effect runs again.
 //! * Of several requests for a step, one locks the row of the step. The others wait for it, for at
 //!   most [`Barrier::lock_timeout`], and get the same answer.
 //! * An executor that was replaced commits nothing after the database has received a request of the
@@ -56,40 +56,31 @@
 //!
 //! The effects are only as durable as the setup of the database. If a lagging replica becomes the
 //! primary, it lacks the latest effects and their rows, but the sagas treat them as done.
-//!
-//! Open your connections with [`Database`], or grant their role `pg_read_all_stats`. With neither,
-//! the barrier misses that a standby lacks a step if its commit is cancelled, and the barrier's
-//! next one too, within half a second.
 
 mod database;
 mod error;
-mod standbys;
 mod tables;
 
-use std::{sync::Once, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 #[cfg(feature = "mutants")]
 use consensus_core::saga::Mutant;
-use consensus_core::saga::{self as core, Admission, Answer, Op, Request};
+use consensus_core::saga::{self as core, Admission, Answer, Op, Request, Retry};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 pub use tokio_postgres;
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
+use self::tables::{StatementError, Tables};
 pub use self::{
-    database::Database,
+    database::{Connection, Database},
     error::{Abort, Error},
-};
-use self::{
-    standbys::{Standbys, await_standbys},
-    tables::{StatementError, Tables},
 };
 use super::{
     guard::{Guarded, replayed},
     outcome::{PAYLOAD_BYTES_MAX, truncate_cause},
 };
-pub use crate::net::postgres::Connection;
 use crate::{
     base::postgres::{DURABLE_COMMIT, Limits},
     group::calls::encoding::{decode, encode},
@@ -105,8 +96,9 @@ const TRIED_BY_ONE_OF: u128 = 64;
 /// waits for at most [`Barrier::lock_timeout`] divided by this number.
 const CLEANUP_TIMEOUT_DIVISOR: u32 = 20;
 
-/// A commit that takes longer than this may have been cancelled by a person or a watchdog.
-const PROMPT_COMMIT: Duration = Duration::from_millis(500);
+/// The pauses before a transaction runs again after a conflict.
+const AFTER_CONFLICT: Retry =
+    Retry { attempts_max: None, base: Duration::from_millis(2), cap: Duration::from_millis(100) };
 
 /// The memory of a participant, in two tables of its database: `saga_barrier` has a row for each
 /// step, and `saga_epoch` a row for each coordinator.
@@ -117,6 +109,7 @@ const PROMPT_COMMIT: Duration = Duration::from_millis(500);
 pub struct Barrier {
     tables: Tables,
     limits: Limits,
+    isolation_level: IsolationLevel,
     #[cfg(feature = "mutants")]
     mutant: Option<Mutant>,
 }
@@ -138,13 +131,15 @@ impl Barrier {
         Self {
             tables,
             limits: Limits::default(),
+            isolation_level: IsolationLevel::Serializable,
             #[cfg(feature = "mutants")]
             mutant: None,
         }
     }
 
     /// Sets how long a transaction waits for a lock, 2 s by default. Choose less than the timeout
-    /// of a step. The limit also applies to locks that the effect waits for.
+    /// of a step. The limit also applies to locks that the effect waits for, and to repeating the
+    /// transaction after conflicts.
     #[must_use]
     pub fn lock_timeout(mut self, lock_timeout: Duration) -> Self {
         self.limits.lock_timeout = lock_timeout;
@@ -161,6 +156,16 @@ impl Barrier {
         self
     }
 
+    /// Sets the isolation level of effects, `SERIALIZABLE` by default.
+    ///
+    /// `READ COMMITTED` is faster on a row that many steps change. It loses updates unless each
+    /// effect locks the rows that it reads, with `SELECT .. FOR UPDATE`.
+    #[must_use]
+    pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
+        self.isolation_level = level;
+        self
+    }
+
     /// Enables a known bug.
     #[cfg(feature = "mutants")]
     #[must_use]
@@ -174,8 +179,8 @@ impl Barrier {
     ///
     /// # Errors
     /// [`Error::Database`] if the database refuses.
-    pub async fn create(&self, client: &Client) -> Result<(), Error> {
-        self.tables.create(client).await.map_err(Error::Database)
+    pub async fn create(&self, connection: &Connection) -> Result<(), Error> {
+        self.tables.create(connection).await.map_err(Error::Database)
     }
 
     /// Returns the statements that create the tables, for programs with their own migrations.
@@ -187,24 +192,25 @@ impl Barrier {
     ///
     /// The changes that `effect` makes in the transaction are committed together with its result.
     /// If `effect` returns [`Abort`], panics or is dropped, its changes are rolled back. With
-    /// [`Abort::Rejected`], only the refusal is committed. The client must not be in a transaction.
+    /// [`Abort::Rejected`], only the refusal is committed. After a conflict with another
+    /// transaction, a clone of `effect` runs. The connection must not be in a transaction.
     ///
     /// # Errors
     /// [`Error`] if the outcome is unknown. The step has to be requested again.
     pub async fn act<T, F>(
         &self,
-        client: &mut Client,
+        connection: &mut Connection,
         of: Request,
         effect: F,
     ) -> Result<Guarded<T>, Error>
     where
         T: Serialize + DeserializeOwned,
-        F: AsyncFnOnce(&mut Transaction<'_>) -> Result<T, Abort>,
+        F: AsyncFnOnce(&mut Transaction<'_>) -> Result<T, Abort> + Clone,
     {
         if of.key.op != Op::Action {
             return Ok(Guarded::Refused);
         }
-        self.carry_out(client, of, async |transaction, _| effect(transaction).await).await
+        self.carry_out(connection, of, async move |transaction, _| effect(transaction).await).await
     }
 
     /// Undoes a step in its own transaction, unless the compensation was answered before or there
@@ -214,25 +220,53 @@ impl Barrier {
     /// [`Error`] if the outcome is unknown. The compensation has to be requested again.
     pub async fn undo<T, F>(
         &self,
-        client: &mut Client,
+        connection: &mut Connection,
         of: Request,
         undo: F,
     ) -> Result<Guarded<()>, Error>
     where
         T: DeserializeOwned,
-        F: AsyncFnOnce(&mut Transaction<'_>, T) -> Result<(), Abort>,
+        F: AsyncFnOnce(&mut Transaction<'_>, T) -> Result<(), Abort> + Clone,
     {
         if of.key.op != Op::Undo {
             return Ok(Guarded::Refused);
         }
-        let undo = async |transaction: &mut Transaction<'_>, output: Option<Bytes>| {
+        let undo = async move |transaction: &mut Transaction<'_>, output: Option<Bytes>| {
             let output = decode(&output.unwrap_or_default()).map_err(Abort::rejected)?;
             undo(transaction, output).await
         };
-        self.carry_out(client, of, undo).await
+        self.carry_out(connection, of, undo).await
     }
 
+    /// Runs the transaction of a request until it meets no conflict, or its time is up.
     async fn carry_out<T, F>(
+        &self,
+        connection: &mut Connection,
+        of: Request,
+        effect: F,
+    ) -> Result<Guarded<T>, Error>
+    where
+        T: Serialize + DeserializeOwned,
+        F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort> + Clone,
+    {
+        let began = Instant::now();
+        let client = connection.begin_step();
+        let mut conflicts = 0;
+        let reply = loop {
+            match self.try_once(client, of, effect.clone()).await {
+                Err(error) if error.is_conflict() && began.elapsed() < self.limits.lock_timeout => {
+                    conflicts += 1;
+                    let drawn = getrandom::u64().unwrap_or_default();
+                    sleep(AFTER_CONFLICT.pause(conflicts, drawn)).await;
+                }
+                result => break result?,
+            }
+        };
+        connection.end_step();
+        Ok(reply)
+    }
+
+    async fn try_once<T, F>(
         &self,
         client: &mut Client,
         of: Request,
@@ -240,16 +274,16 @@ impl Barrier {
     ) -> Result<Guarded<T>, Error>
     where
         T: Serialize + DeserializeOwned,
-        F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort>,
+        F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort> + Clone,
     {
-        let mut transaction = self.begin(client, self.limits).await?;
+        let mut transaction = self.begin(client, self.isolation_level, self.limits).await?;
         let mut heard = self.read_epoch(&transaction, of).await?;
         if heard.is_none_or(|heard| heard.epoch < of.epoch) {
             // The new epoch is committed in its own transaction, so that other transactions can
             // read it without waiting for the effect.
             transaction.rollback().await.map_err(|error| self.to_error(error))?;
             self.raise_epoch(client, of).await?;
-            transaction = self.begin(client, self.limits).await?;
+            transaction = self.begin(client, self.isolation_level, self.limits).await?;
             heard = self.read_epoch(&transaction, of).await?;
         }
         let heard = heard.ok_or_else(|| Error::Odd("the row of an epoch is missing".to_owned()))?;
@@ -260,10 +294,7 @@ impl Barrier {
             Admission::Run(output) => output,
             Admission::Replay(answer) => {
                 // The standbys may lack the first commit. They have it if they have this one.
-                let has_standbys = self.commit_step(transaction, &memory, of).await?;
-                if has_standbys {
-                    self.confirm_replication(client, of).await?;
-                }
+                self.commit_step(transaction, &memory, of).await?;
                 return Ok(replayed(of.key.op, answer));
             }
             Admission::Busy | Admission::Sealed | Admission::Stale { .. } => {
@@ -286,10 +317,7 @@ impl Barrier {
             Err(Abort::Failed(error)) => return Err(error),
         };
         memory.finish(of, Some(answer));
-        let has_standbys = self.commit_step(transaction, &memory, of).await?;
-        if has_standbys {
-            self.confirm_replication(client, of).await?;
-        }
+        self.commit_step(transaction, &memory, of).await?;
         self.delete_ended(client, of, heard).await;
         Ok(reply)
     }
@@ -297,9 +325,10 @@ impl Barrier {
     async fn begin<'a>(
         &self,
         client: &'a mut Client,
+        level: IsolationLevel,
         limits: Limits,
     ) -> Result<Transaction<'a>, Error> {
-        let builder = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
+        let builder = client.build_transaction().isolation_level(level);
         let begun = builder.read_only(false).start().await;
         let transaction = begun.map_err(|error| self.to_error(error))?;
         limits.set(&transaction).await.map_err(|error| self.to_error(error))?;
@@ -316,9 +345,9 @@ impl Barrier {
     }
 
     async fn raise_epoch(&self, client: &mut Client, of: Request) -> Result<(), Error> {
-        let transaction = self.begin(client, self.limits).await?;
+        let transaction = self.begin(client, IsolationLevel::ReadCommitted, self.limits).await?;
         self.tables.raise_epoch(&transaction, of).await.map_err(|error| self.to_error(error))?;
-        commit_durably(transaction).await.map(drop)
+        commit_durably(transaction).await
     }
 
     /// Deletes the rows of ended sagas, once there are enough of them. The step is already
@@ -331,7 +360,8 @@ impl Barrier {
         }
         let lock_timeout = self.limits.lock_timeout / CLEANUP_TIMEOUT_DIVISOR;
         let forgotten = async {
-            let transaction = self.begin(client, Limits { lock_timeout, ..self.limits }).await?;
+            let limits = Limits { lock_timeout, ..self.limits };
+            let transaction = self.begin(client, IsolationLevel::ReadCommitted, limits).await?;
             let done = self.tables.delete_ended(&transaction, of).await;
             done.map_err(|error| self.to_error(error))?;
             transaction.commit().await.map_err(Error::Commit)
@@ -350,40 +380,18 @@ impl Barrier {
         memory
     }
 
-    /// Writes the new state of a step, and commits the transaction. Returns whether the server has
-    /// synchronous standbys.
+    /// Writes the new state of a step, and commits the transaction.
     async fn commit_step(
         &self,
         transaction: Transaction<'_>,
         memory: &core::Barrier,
         of: Request,
-    ) -> Result<bool, Error> {
+    ) -> Result<(), Error> {
         if let Some(row) = memory.row(of) {
             let noted = self.tables.update_step(&transaction, of, row).await;
             noted.map_err(|error| self.to_error(error))?;
         }
         commit_durably(transaction).await
-    }
-
-    /// Checks that the synchronous standbys have what this client has committed.
-    async fn confirm_replication(&self, client: &mut Client, of: Request) -> Result<(), Error> {
-        static WARNING: Once = Once::new();
-        // Our own connections have already turned a cancelled wait into an error.
-        if Connection::owns(client) || await_standbys(client).await? == Standbys::CaughtUp {
-            return Ok(());
-        }
-        WARNING.call_once(|| {
-            tracing::warn!(
-                "a barrier cannot see how far the synchronous standby is; connect with \
-                 saga::postgres::Database, or grant pg_read_all_stats to the database user"
-            );
-        });
-        // Locking a row writes to the server's log, so this commit waits for the standbys again.
-        let transaction = self.begin(client, self.limits).await?;
-        self.read_epoch(&transaction, of).await?;
-        let began = Instant::now();
-        commit_durably(transaction).await?;
-        if began.elapsed() > PROMPT_COMMIT { Err(Error::Unreplicated) } else { Ok(()) }
     }
 
     fn to_error(&self, error: impl Into<StatementError>) -> Error {
@@ -394,11 +402,10 @@ impl Barrier {
     }
 }
 
-/// Commits a transaction. Returns whether the server has synchronous standbys.
-async fn commit_durably(transaction: Transaction<'_>) -> Result<bool, Error> {
-    let row = transaction.query_typed_one(DURABLE_COMMIT, &[]).await.map_err(Error::Database)?;
-    transaction.commit().await.map_err(Error::Commit)?;
-    Ok(row.get(0))
+/// Commits a transaction, and waits for the synchronous standbys.
+async fn commit_durably(transaction: Transaction<'_>) -> Result<(), Error> {
+    transaction.batch_execute(DURABLE_COMMIT).await.map_err(Error::Database)?;
+    transaction.commit().await.map_err(Error::Commit)
 }
 
 /// Encodes the output of a step, if it fits into the log of the saga.

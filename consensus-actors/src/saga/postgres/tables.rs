@@ -89,9 +89,13 @@ CREATE TABLE IF NOT EXISTS {barrier} (
                  ON CONFLICT (coordinator, place, step) DO UPDATE SET step = known.step \
                  RETURNING round, action, answer, undo_round, undo, undo_answer"
             ),
+            // The row exists. But an `UPDATE` would search for it, and `SERIALIZABLE` would then
+            // see conflicts between all steps whose rows share a page of the index.
             update_step: format!(
-                "UPDATE {barrier} SET round = $4, action = $5, answer = $6, undo_round = $7, \
-                 undo = $8, undo_answer = $9 WHERE coordinator = $1 AND place = $2 AND step = $3"
+                "INSERT INTO {barrier} (coordinator, place, step, saga) \
+                 VALUES ($1, $2, $3, $10::uuid) ON CONFLICT (coordinator, place, step) \
+                 DO UPDATE SET round = $4, action = $5, answer = $6, undo_round = $7, undo = $8, \
+                 undo_answer = $9"
             ),
             raise_oldest: format!(
                 "WITH queued AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) \
@@ -172,6 +176,7 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         row: &Row,
     ) -> Result<(), StatementError> {
         let (name, place, step) = row_of(of)?;
+        let saga = format!("{:032x}", of.key.saga.0);
         let round = i64::from(row.round);
         let undo_round = i64::from(row.undo_round);
         let (action, answer) = written(&row.action);
@@ -186,6 +191,7 @@ CREATE TABLE IF NOT EXISTS {barrier} (
             (&undo_round as _, Type::INT8),
             (&undo as _, Type::TEXT),
             (&undo_answer as _, Type::BYTEA),
+            (&saga as _, Type::TEXT),
         ];
         transaction.execute_typed(&self.update_step, &values).await?;
         Ok(())

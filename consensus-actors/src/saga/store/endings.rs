@@ -68,7 +68,7 @@ impl SagaStore {
                 Ending::Compensated { failed: None, cause }
             }
             Order::Abandon => Ending::Abandoned,
-            Order::Retry(_) | Order::Skip(_) => {
+            Order::Retry(_) | Order::Repeat(_) | Order::Skip(_) => {
                 // This text is part of the replicated state, so all releases need the same one.
                 return Some("it has not begun: it waits for what another saga holds".to_owned());
             }

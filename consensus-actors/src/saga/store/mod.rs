@@ -16,8 +16,8 @@ use consensus_core::{
     Cx, Interface, Operation, StateMachine, WallTime,
     divergence::StateDigest,
     saga::{
-        AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Place, Record, SagaId, Seq,
-        Start,
+        AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Order, Place, Record,
+        SagaId, Seq, Start,
     },
     sorted::SortedMap,
 };
@@ -51,6 +51,8 @@ const PAGE_BYTES: usize = 512 << 10;
 const START_KEYS_FROM: u32 = 2;
 /// The first version that records when a saga was started.
 const START_TIMES_FROM: u32 = 3;
+/// The first version in which a retried compensation keeps its key.
+const REPEATS_FROM: u32 = 4;
 /// The maximum number of rows in a list.
 const ROWS_MAX: usize = 1_024;
 
@@ -401,7 +403,7 @@ impl StateMachine for SagaStore {
         ],
     };
 
-    const VERSION: u32 = START_TIMES_FROM;
+    const VERSION: u32 = REPEATS_FROM;
 
     fn apply(&mut self, cx: &mut Cx, command: Command) -> Reply {
         self.now = (cx.version() >= START_KEYS_FROM).then(|| cx.time().0);
@@ -423,7 +425,14 @@ impl StateMachine for SagaStore {
                 })
             }
             Command::Write { epoch, facts } => Reply::Written(self.write(epoch, facts)),
-            Command::Want(wish) => Reply::Wanted(self.add_command(cx.index(), wish)),
+            Command::Want(mut wish) => {
+                if let Order::Retry(step) = wish.order
+                    && cx.version() >= REPEATS_FROM
+                {
+                    wish.order = Order::Repeat(step);
+                }
+                Reply::Wanted(self.add_command(cx.index(), wish))
+            }
         }
     }
 

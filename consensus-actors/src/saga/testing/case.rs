@@ -54,7 +54,7 @@ impl Case {
         read.map_err(|error| cannot_start(&saga, expected, error.message().to_owned()))?;
         let graph = registered.graph();
         let steps = graph.steps().map(|(_, step)| {
-            let attempts_max = step.retry.attempts_max.min(ATTEMPTS_MAX);
+            let attempts_max = Some(step.retry.attempts_before_pivot().min(ATTEMPTS_MAX));
             Step { retry: Retry { attempts_max, ..step.retry }, ..step.clone() }
         });
         let graph = Graph::new((graph.name(), graph.version()), None, steps.collect());

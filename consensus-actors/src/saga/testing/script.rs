@@ -229,5 +229,5 @@ pub(super) fn class(graph: &Graph, step: StepId) -> Class {
 /// Returns the maximum number of attempts at a step.
 pub(super) fn attempts_max(graph: &Graph, step: StepId) -> u32 {
     let step = graph.step(step).expect("a script names steps of its graph");
-    step.retry.attempts_max.max(1)
+    step.retry.attempts_before_pivot()
 }

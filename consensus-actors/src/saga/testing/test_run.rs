@@ -341,7 +341,7 @@ impl<'a> TestRun<'a> {
         self.has_retried = true;
         self.event_log.note("it is stuck, and an operator retries it");
         let mut out = Vec::new();
-        let ordered = self.planner.order(self.now, Order::Retry(None), "for the test", &mut out);
+        let ordered = self.planner.order(self.now, Order::Repeat(None), "for the test", &mut out);
         ordered.expect("what is stuck can be tried again");
         self.handle_effects(out);
         Ok(())

@@ -291,7 +291,7 @@ impl World {
         let text = format!("the reply to {} is lost", call.author);
         self.record_about(Subject::new(&command.group, key), "fault", text);
         let message = "the simulation has lost the reply; the call may have been applied";
-        Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown))
+        Err(Error::new(Code::Deadline, message).having(Outcome::Unknown))
     }
 }
 

@@ -27,7 +27,7 @@ use crate::{
         branch::{PlannedCall, Prepare},
         participant::{BranchInfo, Participant},
         peer_requests::{Location, PeerRequests},
-        requests::vote_of_service,
+        requests::{describe, vote_of_service},
         services::TransactionServices,
     },
 };
@@ -241,9 +241,8 @@ impl Attempt<'_> {
                     Ok((reply, Location { node: peers.node(), process: None }))
                 }
                 (Vote::Conflict, _) => Err(NotPrepared::Conflict),
-                (_, Answered::Failed(error) | Answered::Refused(error)) => {
-                    Err(NotPrepared::Failed(error))
-                }
+                (_, Answered::Failed(error)) => Err(NotPrepared::Failed(error)),
+                (_, Answered::Refused(refusal)) => Err(NotPrepared::Failed(describe(&refusal))),
                 (..) => {
                     let message = format!("{name:?} did not answer before the deadline");
                     Err(NotPrepared::Failed(Error::new(Code::Deadline, message)))
@@ -285,7 +284,7 @@ impl Attempt<'_> {
                      committed: read the state before you retry it",
                     self.id
                 );
-                Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown))
+                Err(Error::new(Code::Deadline, message).having(Outcome::Unknown))
             }
         }
     }

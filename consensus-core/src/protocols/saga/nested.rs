@@ -239,7 +239,7 @@ impl NestedSagas {
                 }
                 // While the saga is being undone, an operator's retry concerns compensations, not
                 // steps.
-                Record::Ordered { order: Order::Retry(step), .. }
+                Record::Ordered { order: Order::Retry(step) | Order::Repeat(step), .. }
                     if step.is_none_or(|step| step == key.step) =>
                 {
                     requested = !is_undoing;

@@ -8,6 +8,8 @@ use crate::base::time::Time;
 pub(super) struct PendingRequest {
     pub(super) key: EffectKey,
     pub(super) attempt: u32,
+    /// When the first attempt was due.
+    pub(super) first_at: Time,
     /// The record that must be durable before the request is sent.
     pub(super) after: Seq,
     pub(super) phase: Phase,

@@ -42,7 +42,8 @@ pub enum Reason {
 pub enum Order {
     /// Undo the saga, unless its pivot was requested.
     Cancel,
-    /// Retry a stuck step or its compensation; with `None`, all that are stuck.
+    /// Like [`Order::Repeat`], but each compensation gets a new key, and so may take effect twice.
+    /// The logs of groups that do not know the other order yet have this one.
     Retry(Option<StepId>),
     /// Continue as if the step, or its compensation, had succeeded.
     Skip(StepId),
@@ -51,6 +52,9 @@ pub enum Order {
     /// Undo the saga even if it is completed, unless its pivot was requested. This happens when it
     /// is a step of another saga, which is being undone.
     Revoke,
+    /// Request a stuck step or its compensation again; with `None`, all that are stuck. A
+    /// compensation keeps its key, unless its service has refused that.
+    Repeat(Option<StepId>),
 }
 
 /// A durable event of a saga.
@@ -110,7 +114,7 @@ pub enum Record {
     UndoFailed {
         /// The step.
         step: StepId,
-        /// The reason.
+        /// The reason of the service. It is empty if the attempts have run out without an answer.
         cause: Bytes,
         /// How often its compensation was requested.
         attempts: u32,

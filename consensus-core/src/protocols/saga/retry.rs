@@ -2,12 +2,19 @@
 
 use std::time::Duration;
 
+/// How long a request is repeated by default, if the saga would otherwise need an operator.
+pub(super) const PATIENCE: Duration = Duration::from_secs(24 * 3600);
+
+/// How often a step is requested by default, if the saga can be undone instead.
+const ATTEMPTS_BEFORE_PIVOT: u32 = 8;
+
 /// The number of attempts, and the pauses between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
     /// The maximum number of attempts; at least one. After that, the saga is undone or waits for an
-    /// operator.
-    pub attempts_max: u32,
+    /// operator. With `None`, a step before the pivot has eight, and all other requests are
+    /// repeated for a day.
+    pub attempts_max: Option<u32>,
     /// The maximum pause after the first attempt. It doubles with each attempt.
     pub base: Duration,
     /// The upper limit of all pauses.
@@ -18,7 +25,7 @@ impl Default for Retry {
     fn default() -> Self {
         let base = Duration::from_millis(100);
         let cap = Duration::from_secs(10);
-        Self { attempts_max: 8, base, cap }
+        Self { attempts_max: None, base, cap }
     }
 }
 
@@ -33,9 +40,15 @@ impl Retry {
         Duration::from_nanos(drawn % (nanos + 1))
     }
 
-    /// Returns whether this is the last attempt.
-    pub(super) fn is_last(&self, attempt: u32) -> bool {
-        attempt >= self.attempts_max.max(1)
+    /// Returns the number of attempts of a step before the pivot.
+    pub fn attempts_before_pivot(&self) -> u32 {
+        self.attempts_max.unwrap_or(ATTEMPTS_BEFORE_PIVOT).max(1)
+    }
+
+    /// Returns the shortest pause for a retriable step that is rejected after it was tried for so
+    /// long. Each rejection is a record, so short pauses for a whole day would flood the log.
+    pub(super) fn pause_min_after_rejection(&self, tried_for: Duration) -> Duration {
+        if self.attempts_max.is_none() { tried_for / 10 } else { Duration::ZERO }
     }
 }
 
@@ -48,7 +61,7 @@ mod tests {
     #[test]
     fn pauses_are_bounded() {
         let retry = Retry {
-            attempts_max: 3,
+            attempts_max: Some(3),
             base: Duration::from_millis(100),
             cap: Duration::from_secs(2),
         };
@@ -59,7 +72,7 @@ mod tests {
             assert_eq!(retry.pause(attempt, nanos), longest);
             assert!(retry.pause(attempt, u64::MAX) <= longest);
         }
-        assert!(!retry.is_last(2) && retry.is_last(3));
+        assert_eq!(retry.attempts_before_pivot(), 3);
         let endless = Retry { cap: Duration::MAX, base: Duration::MAX, ..retry };
         assert!(endless.pause(40, u64::MAX - 1) > Duration::from_secs(1));
     }

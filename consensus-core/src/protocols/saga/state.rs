@@ -43,7 +43,7 @@ pub struct StepState {
     /// The number of times the step was rejected and requested again. Each round is a separate
     /// effect.
     pub round: u32,
-    /// The number of times an operator had its compensation retried.
+    /// The number of times its compensation got a new key, when an operator had it retried.
     pub undo_round: u32,
     /// Whether the outcome of the step itself is unknown. If a failed compensation is retried, this
     /// restores the status.
@@ -236,14 +236,17 @@ impl State {
                 Direction::Forward => Ok(()),
                 Direction::Back(_) | Direction::Abandoned => Err(OrderError::TurnedBack),
             },
-            Order::Retry(None) if stuck.is_empty() && !self.is_quarantined() => {
+            Order::Retry(None) | Order::Repeat(None)
+                if stuck.is_empty() && !self.is_quarantined() =>
+            {
                 Err(OrderError::NotStuck)
             }
-            Order::Retry(None) => Ok(()),
-            Order::Retry(Some(step)) | Order::Skip(step) if !stuck.contains(step) => {
+            Order::Retry(Some(step)) | Order::Repeat(Some(step)) | Order::Skip(step)
+                if !stuck.contains(step) =>
+            {
                 Err(OrderError::NotStuck)
             }
-            Order::Retry(Some(_)) => Ok(()),
+            Order::Retry(_) | Order::Repeat(_) => Ok(()),
             Order::Skip(step) => {
                 let waits = |(id, other): (StepId, &super::graph::Step)| {
                     other.after.contains(step) && self.standing(id) != Standing::Done
@@ -276,9 +279,10 @@ impl State {
             | Record::Unresolved { step, .. }
             | Record::Undone { step, .. }
             | Record::UndoFailed { step, .. }
-            | Record::Ordered { order: Order::Retry(Some(step)) | Order::Skip(step), .. } => {
-                Some(*step)
-            }
+            | Record::Ordered {
+                order: Order::Retry(Some(step)) | Order::Repeat(Some(step)) | Order::Skip(step),
+                ..
+            } => Some(*step),
             Record::Begun { .. } | Record::Turned(_) | Record::Resumed | Record::Ordered { .. } => {
                 None
             }
@@ -360,10 +364,9 @@ impl State {
             Order::Cancel => self.start_undo(Reason::Cancelled),
             Order::Revoke => self.start_undo(Reason::Revoked),
             Order::Abandon => self.course = Direction::Abandoned,
-            Order::Retry(Some(step)) => self.retry_step(*step),
-            Order::Retry(None) => {
-                for step in self.stuck(graph) {
-                    self.retry_step(step);
+            Order::Retry(chosen) | Order::Repeat(chosen) => {
+                for step in chosen.map_or_else(|| self.stuck(graph), |step| vec![step]) {
+                    self.retry_step(step, order);
                 }
             }
             Order::Skip(step) => {
@@ -379,13 +382,17 @@ impl State {
         self.steps.get_mut(step.place()).expect("the saga has this step")
     }
 
-    fn retry_step(&mut self, step: StepId) {
+    fn retry_step(&mut self, step: StepId, order: &Order) {
         let forward = self.course == Direction::Forward;
         let at = self.step_mut(step);
         if forward {
             at.standing = Standing::Intended;
         } else {
-            at.undo_round += 1;
+            // The service would replay a refusal. Without one, the key may have taken effect.
+            let is_refused = at.cause.as_ref().is_some_and(|cause| !cause.is_empty());
+            if is_refused || matches!(order, Order::Retry(_)) {
+                at.undo_round += 1;
+            }
             at.standing = if at.outcome_unknown { Standing::Lost } else { Standing::Done };
         }
     }

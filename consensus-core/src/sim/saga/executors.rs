@@ -136,7 +136,7 @@ impl<const LAZY: bool> World<LAZY> {
             };
             if last.is_some_and(needs_help) {
                 self.helped.insert(id);
-                self.order(id, Order::Retry(None))?;
+                self.order(id, Order::Repeat(None))?;
             }
         }
         self.schedule(self.now + Duration::from_secs(3), SimEvent::RetryStuck);

@@ -111,7 +111,7 @@ fn draw_steps(random: &mut ChaCha8Rng, free: u16, has_pivot: bool) -> Vec<Step> 
             _ => Class::Retriable,
         };
         let after = (0..at).filter(|_| happens(random, 350)).map(StepId).collect();
-        let attempts_max = 2 + below(random, 4) as u32;
+        let attempts_max = Some(2 + below(random, 4) as u32);
         let base = Duration::from_millis(20);
         let cap = Duration::from_millis(200);
         // Without faults, an attempt takes 80 ms at the most.

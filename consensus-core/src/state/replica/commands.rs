@@ -4,13 +4,13 @@ use std::mem;
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{AnyState, Commands, Rejection, Replica, Reply, undo::Step};
+use super::{AnyState, Commands, Read, Rejection, Replica, Reply, undo::Step};
 use crate::{
     base::bug_switch::mutant,
     state::{
         items::Collected,
         reply::collect_reply,
-        state_machine::{Cx, Failure, Undo},
+        state_machine::{Cx, Failure, Rerun, Undo},
         transaction::{Parts, Position},
     },
 };
@@ -51,7 +51,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.last_command = self.applied;
 
         let reply_start = out.len();
-        let result = self.run_command(commands, command, out);
+        let mut rerun = None;
+        let mut result = self.run_command(commands, command, out, &mut rerun);
+        while rerun.is_some() {
+            out.truncate(reply_start);
+            result = self.run_again(command, out, &mut rerun);
+        }
         let reply = match result {
             // A dropped reply is still compared with that of the earlier release.
             Ok(()) | Err(Rejection::ReplyDropped) => Ok(out.get(reply_start..).unwrap_or_default()),
@@ -66,16 +71,37 @@ impl<S: AnyState + ?Sized> Replica<S> {
         result
     }
 
+    /// Runs a command that was undone because of a part, without that part.
+    #[cold]
+    fn run_again(
+        &mut self,
+        command: &[u8],
+        out: &mut Vec<u8>,
+        rerun: &mut Option<Box<Rerun>>,
+    ) -> Result<(), Rejection> {
+        let Ok(Read::User(mut commands)) = self.read_users_command(command) else {
+            *rerun = None;
+            return Err(Rejection::Undone);
+        };
+        // A spare would run the command with that part.
+        if let Some(key) = self.key_of_command(command) {
+            self.spares.forget(key);
+        }
+        self.run_command(&mut *commands, command, out, rerun)
+    }
+
     /// Runs a command whose state is free. It has either all of its changes and effects, or none.
+    /// `rerun` has what an earlier run has found, and gets what the next one needs, if any.
     #[inline(always)]
     fn run_command(
         &mut self,
         commands: &mut dyn Commands,
         command: &[u8],
         out: &mut Vec<u8>,
+        rerun: &mut Option<Box<Rerun>>,
     ) -> Result<(), Rejection> {
         let key = self.key_of_command(command);
-        let undo = self.choose_undo(key);
+        let undo = if rerun.is_some() { Undo::FromCopy } else { self.choose_undo(key) };
         let may_be_too_early = self.kept_fields.is_some() && self.refuses_new_fields();
         // Such a command is undone after it has succeeded, when its own copy is gone.
         let state_before = key
@@ -87,6 +113,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         cx.collected.arrival = self.effects.arrival;
         cx.bugs = self.node_bugs;
         cx.undo = undo;
+        cx.rerun = rerun.take();
         cx.is_undone_by_caller = self.undoes_failures() && self.state_type.is_atomic(command);
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
@@ -119,6 +146,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.spares.has_failure |= cx.failure.is_some();
         let based_key = key.filter(|_| undo == Undo::ByReplica);
         self.finish_command(&mut cx, position, command, based_key);
+        *rerun = cx.take_rerun();
         result
     }
 

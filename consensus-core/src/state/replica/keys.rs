@@ -10,7 +10,8 @@
 //! A caller's key is UTF-8. Keys with a narrower scope begin with a byte that UTF-8 does not use:
 //! 0xfd for the framework's own notes, 0xfe for one state of a family, and 0xff for transactions.
 //! After 0xfe comes the hash of the state's key. The layout `range` has 0xfc and that key instead.
-//! In the key of a transaction that belongs to one state, 0xff follows that state.
+//! In the key of a transaction that belongs to one state, 0xff follows that state, and 0xfb in
+//! that of its refusal.
 
 use std::{
     collections::BTreeMap,

@@ -337,6 +337,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(group_command) = group_command(command)
             && !matches!(group_command, Ok(GroupCommand::Effect(_)))
         {
+            if let Ok(GroupCommand::ScopedTransaction(TransactionCommand::Begin { key, .. }, _)) =
+                &group_command
+            {
+                return self.name_of_refusal(key).is_some_and(|name| is_full_for(&name));
+            }
             let Ok(
                 GroupCommand::Transaction(TransactionCommand::Begin { key, .. })
                 | GroupCommand::ScopedTransaction(_, KeyTask::Check(key)),

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use twox_hash::XxHash3_128;
 
 use super::{
     AnyState, Rejection, Replica, Reply, TRANSACTIONS_FROM,
@@ -24,6 +25,9 @@ use crate::{
 
 /// This note is in the table of keys as long as former homes may have keys of an earlier release.
 pub(super) const FORMER_HOMES: &[u8] = b"\xfdformer homes";
+
+/// The byte that follows the state in the name of a stored refusal. No caller's key has it.
+const REFUSAL: u8 = 0xfb;
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know keys with a scope.
@@ -58,8 +62,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Notes the latest attempt with an idempotency key. Earlier ones can no longer commit.
-    pub(super) fn begin_transaction(&mut self, id: TransactionId, key: &TransactionKey) -> Reply {
+    pub(super) fn begin_transaction(
+        &mut self,
+        id: TransactionId,
+        key: &TransactionKey,
+        task: Option<KeyTask>,
+    ) -> Reply {
         self.expire_keys();
+        let refusal_name = self.name_of_refusal(key);
+        if let Some((_, refusal)) = refusal_name.as_ref().and_then(|name| self.keys.get(name)) {
+            return refusal.or_else(|_| self.encode(&Answer::refusal_without_reason()));
+        }
         // A claim could not keep a prepared branch from committing, so it awaits the decision.
         if self.other_holder_of_key(id, key).is_some() {
             return Err(Rejection::Locked);
@@ -94,7 +107,26 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 KeyHome::Former.answer()
             }
         };
+        let is_decided_here = KeyHome::of(&answer).is_some_and(|home| home != KeyHome::Former);
+        if let (Some(KeyTask::Refuse(refusal)), Some(name)) = (task, refusal_name)
+            && is_decided_here
+        {
+            // The copy does not keep the whole entry in memory.
+            self.keys.remember(&name, key.digest, Ok(Bytes::copy_from_slice(&refusal)), self.now);
+        }
         self.encode(&answer)
+    }
+
+    /// Returns the name under which the refusal of these calls with this key is stored; `None` if
+    /// the group stores none. It has the digest, so other calls can still use the key.
+    pub(super) fn name_of_refusal(&self, key: &TransactionKey) -> Option<Vec<u8>> {
+        if !self.versions.keeps_refusals() {
+            return None;
+        }
+        // The record must move with its key in a split.
+        let owner = self.scope_of(key).map(|(state, _)| state).or_else(|| key.claimed())?;
+        let hash = XxHash3_128::oneshot(&concatenated(&[&key.digest.to_le_bytes(), &key.key]));
+        Some(self.key_of_state(owner, &concatenated(&[&[REFUSAL], &hash.to_le_bytes()])))
     }
 
     /// Returns the answer to an entry that must not take effect because of an idempotency key.
@@ -199,7 +231,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                             .keep_replies(id, KeptReplies::new(replies.into(), others));
                         None
                     }
-                    Some(KeyTask::Store(_)) | None => held_key,
+                    Some(KeyTask::Store(_) | KeyTask::Refuse(_)) | None => held_key,
                 };
                 // The replies may promise what is lost, so no repeat of the call must get them.
                 let is_misleading =
@@ -229,7 +261,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     Some(KeyTask::Store(all)) => all,
                     _ if self.node_bugs.has(NodeMutant::ForcedCommitDropsKey) => return,
                     // An operator has forced the commit, without the replies of the other groups.
-                    Some(KeyTask::Check(_) | KeyTask::KeepReplies) | None => KeptReplies::default(),
+                    Some(KeyTask::Check(_) | KeyTask::KeepReplies | KeyTask::Refuse(_)) | None => {
+                        KeptReplies::default()
+                    }
                 };
                 self.set_key_state(&key, &KeyState::Committed(all));
             }

@@ -180,7 +180,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         self.enter_transaction(&command)?;
         if let TransactionCommand::Begin { id, key } = &command {
-            return self.begin_transaction(*id, key);
+            return self.begin_transaction(*id, key, task);
         }
         if let Some(refusal) = self.refusal_by_keys(&command, task.as_ref())? {
             return Ok(refusal.encoded().into());

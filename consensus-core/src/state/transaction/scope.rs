@@ -11,7 +11,8 @@
 //! ```
 //!
 //! A refused attempt claims the key before it answers (`key.rs`). That finds an earlier commit, which
-//! may have caused the refusal. From then on, only an attempt with the latest claim can commit.
+//! may have caused the refusal. From then on, only an attempt with the latest claim can commit. The
+//! claim also stores the refusal, so that a delayed copy of the request cannot claim the key again.
 
 use bytes::Bytes;
 
@@ -45,6 +46,28 @@ pub enum KeyTask {
     KeepReplies,
     /// `Finish`: if the branch holds a key, store it with these replies.
     Store(KeptReplies),
+    /// `Begin`: if the claim succeeds, the same calls with this key get this encoded [`Answer`]
+    /// from now on. The key need not have a scope.
+    Refuse(Bytes),
+}
+
+impl KeyTask {
+    /// Returns the task to keep a refusal, without its reason if that is too long.
+    pub fn refuse(answer: &Answer) -> Self {
+        let encoded = answer.encoded();
+        let fits = encoded.len() <= KEPT_BYTES_MAX;
+        Self::Refuse(if fits { encoded } else { Answer::refusal_without_reason().encoded() }.into())
+    }
+}
+
+impl Answer {
+    /// The number of the call in a stored refusal whose reply is a text, as that of a service.
+    pub const NO_CALL: u32 = u32::MAX;
+
+    pub(crate) fn refusal_without_reason() -> Self {
+        let reason = b"the transaction was refused under this key, and the reason is not stored";
+        Self::Refused { call: Self::NO_CALL, reply: Bytes::from_static(reason) }
+    }
 }
 
 /// The replies of a committed transaction. The default stands for replies that are lost.
@@ -110,6 +133,10 @@ impl Encode for KeyTask {
                 out.push(3);
                 replies.encode(out);
             }
+            Self::Refuse(answer) => {
+                out.push(4);
+                put_bytes(out, answer);
+            }
         }
     }
 }
@@ -120,6 +147,7 @@ impl Decode for KeyTask {
             1 => TransactionKey::decode(input).map(Self::Check),
             2 => Ok(Self::KeepReplies),
             3 => KeptReplies::decode(input).map(Self::Store),
+            4 => take_bytes(input).map(Self::Refuse),
             tag => Err(DecodeError::UnknownTag { what: "task for a key", tag }),
         }
     }

@@ -6,6 +6,7 @@
 
 mod errors;
 mod marked;
+mod rerun;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -26,10 +27,15 @@ pub(crate) fn apply<S: StateMachine>(state: &mut S, cx: &mut Cx, command: S::Com
     let result = catch_unwind(AssertUnwindSafe(|| state.apply(cx, command)));
     let failure = match &result {
         _ if cx.undo == Undo::Never => None,
+        Ok(_) if cx.wants_rerun() && !checks_first => Some(Failure::Anywhere),
         Ok(reply) if !is_error(reply) && !S::refuses(reply) => None,
         Ok(_) if checks_first => Some(Failure::BeforeChanges),
         Ok(_) | Err(_) => Some(Failure::Anywhere),
     };
+    if checks_first {
+        // By the command's promise, a part that has failed has changed nothing.
+        cx.rerun = None;
+    }
     if let Some(failure) = failure {
         on_failure(state, state_before, cx, failure);
     }

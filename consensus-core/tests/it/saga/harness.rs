@@ -46,7 +46,7 @@ pub(crate) fn graph_within(text: &str, deadline: Option<Duration>) -> Arc<Graph>
         let after = after.split(',').filter(|name| !name.is_empty());
         let after = after.map(|name| StepId(place(name) as u16)).collect();
         let retry = Retry {
-            attempts_max: 3,
+            attempts_max: Some(3),
             base: Duration::from_millis(100),
             cap: Duration::from_secs(1),
         };

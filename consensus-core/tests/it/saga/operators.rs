@@ -1,10 +1,10 @@
 //! Tests of pivots, cancellation, and orders of operators.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use consensus_core::saga::{
-    AppendError, AttemptOutcome, Direction, Order, OrderError, RESUMES_MAX, Reason, Record,
-    Standing, Verdict,
+    AppendError, AttemptOutcome, Call, Direction, Graph, Order, OrderError, RESUMES_MAX, Reason,
+    Record, Retry, Standing, Step, Verdict,
 };
 
 use super::{
@@ -25,6 +25,81 @@ fn failed_undo_is_stuck_until_retried() {
     harness.play(&|_| false, None);
     assert!(matches!(harness.verdict, Some(Verdict::Compensated(_))));
     harness.check_whole();
+}
+
+/// Lets all attempts of the compensation of `a` end without an answer, until the saga is stuck.
+/// Returns the last request.
+fn lose_all_undos(harness: &mut Harness) -> Call {
+    let mut last = None;
+    while harness.stuck().is_empty() {
+        harness.append();
+        if !harness.calls.is_empty() {
+            let call = harness.pick("undo a");
+            harness.reply(&call, AttemptOutcome::Unknown);
+            last = Some(call);
+        }
+        harness.tick(Duration::from_secs(5));
+    }
+    last.expect("it was requested")
+}
+
+fn begin_undo(graph: Arc<Graph>) -> Harness {
+    let mut harness = Harness::begin(graph);
+    harness.append();
+    harness.serve("a");
+    harness.reject("b");
+    harness
+}
+
+// Goal: a compensation that may have taken effect keeps its key when an operator repeats it, and
+// one that was refused gets a new key. The order of earlier releases keeps its meaning in old logs.
+#[test]
+fn compensation_keeps_its_key_until_it_is_refused() {
+    let mut harness = begin_undo(graph("a b<a"));
+    let first = lose_all_undos(&mut harness).key;
+    harness.order(Order::Repeat(None)).expect("it is stuck");
+    assert_eq!(lose_all_undos(&mut harness).key, first);
+
+    harness.order(Order::Retry(None)).expect("it is stuck");
+    let call = harness.pick("undo a");
+    assert_eq!(call.key.round, 1);
+
+    harness.reply(&call, AttemptOutcome::Rejected(Default::default()));
+    harness.append();
+    harness.order(Order::Repeat(None)).expect("it is stuck");
+    assert_eq!(harness.pick("undo a").key.round, 2);
+}
+
+fn with_default_attempts(text: &str) -> Arc<Graph> {
+    let graph = graph(text);
+    let steps = graph.steps().map(|(_, step)| Step { retry: Retry::default(), ..step.clone() });
+    Arc::new(Graph::new(("test", 1), None, steps.collect()).expect("it has the same steps"))
+}
+
+// Goal: by default, a compensation is repeated for a day before it needs an operator.
+#[test]
+fn compensation_is_repeated_for_a_day() {
+    let mut harness = begin_undo(with_default_attempts("a b<a"));
+    let began = harness.now;
+    lose_all_undos(&mut harness);
+    assert_eq!(harness.now.since(began).as_secs() / 60, 24 * 60);
+}
+
+// Goal: a retriable step that is rejected for a day does not flood the log.
+#[test]
+fn rejections_of_a_day_take_few_records() {
+    let mut harness = Harness::begin(with_default_attempts("a! b+<a"));
+    let began = harness.now;
+    harness.append();
+    harness.serve("a");
+    while harness.stuck().is_empty() {
+        if !harness.calls.is_empty() {
+            harness.reject("b");
+        }
+        harness.tick(Duration::from_secs(5));
+    }
+    assert!(harness.now.since(began) >= Duration::from_secs(24 * 3600));
+    assert!(harness.ledger.log(ID).len() < 120, "{}", harness.ledger.log(ID).len());
 }
 
 // Goal: an operator's order is in the log with its reason. An executor that was replaced cannot

@@ -184,7 +184,7 @@ impl Export {
                 return Err(Error::new(Code::NotYet, message));
             }
             if !is_passing || began.elapsed() >= PATIENCE {
-                return Err(error.with_outcome(Outcome::NotApplied));
+                return Err(error.having(Outcome::NotApplied));
             }
             ticker.show(format_args!("trying again after: {error}"));
             std::thread::sleep(PAUSE);

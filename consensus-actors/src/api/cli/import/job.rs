@@ -191,7 +191,7 @@ impl<'a> Job<'a> {
                  may have expired; check their states, and add --unfinished skip or --unfinished repeat",
                 round[0].number
             );
-            return Err(Error::new(Code::OrderRefused, message).with_outcome(Outcome::Unknown));
+            return Err(Error::new(Code::OrderRefused, message).having(Outcome::Unknown));
         };
         for line in round {
             if choice == Unfinished::Skip && line.outcome == Outcome::Unknown {

@@ -167,7 +167,7 @@ impl<'a> Sender<'a> {
         while !open.is_empty() {
             if matches!(mode, Mode::Once { until, .. } if SystemTime::now() >= *until) {
                 let message = "some lines have no outcome, and their idempotency keys expire soon";
-                return Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown));
+                return Err(Error::new(Code::Deadline, message).having(Outcome::Unknown));
             }
             let node_number = self.current.load(Relaxed);
             let open_before = open.len();
@@ -186,7 +186,7 @@ impl<'a> Sender<'a> {
                 line.outcome = Outcome::Unknown;
             }
             if progressed_at.elapsed() >= PATIENCE {
-                return Err(error.with_outcome(Outcome::Unknown));
+                return Err(error.having(Outcome::Unknown));
             }
             lock(&self.ticker).show(format_args!("trying again after: {error}"));
             self.batch_lines.store(batch_lines.div_ceil(2), Relaxed);

@@ -102,8 +102,8 @@ impl Watchdog {
             }
         }
         for call in new_calls {
-            call.refuse(error.clone().with_outcome(Outcome::NotApplied));
+            call.refuse(error.clone().having(Outcome::NotApplied));
         }
-        self.open_calls.fail_overdue(self.clock.now(), &error.with_outcome(Outcome::Unknown));
+        self.open_calls.fail_overdue(self.clock.now(), &error.having(Outcome::Unknown));
     }
 }

@@ -103,7 +103,7 @@ fn of_repeat(error: Error) -> Error {
         return error;
     }
     let prefix = "the command may have run before the connection was lost, and its repeat failed: ";
-    error.with_prefix(prefix).with_outcome(Outcome::Unknown)
+    error.with_prefix(prefix).having(Outcome::Unknown)
 }
 
 impl EventualTask {
@@ -197,7 +197,7 @@ impl EventualTask {
                 None => (Outcome::NotApplied, "check that the nodes run, and call again"),
             };
             let message = format!("{:?}: {reason}; {advice}", self.group.name);
-            call.caller.send(Err(Error::new(Code::Deadline, message).with_outcome(outcome)));
+            call.caller.send(Err(Error::new(Code::Deadline, message).having(outcome)));
         }
     }
 

@@ -104,9 +104,10 @@ impl NodeCalls {
                 "the node has no streams and transactions for remote clients; update it",
             )
         };
-        let answer = match result.map_err(older).and_then(|answer| {
-            decode(&answer.reply).map_err(|error| error.with_outcome(open.outcome))
-        }) {
+        let answer = match result
+            .map_err(older)
+            .and_then(|answer| decode(&answer.reply).map_err(|error| error.having(open.outcome)))
+        {
             Ok(NodeAnswer::Reply(reply)) => Ok(Answer { reply, token: None, session: None }),
             // The connection ends soon, and the next node takes the request.
             Ok(NodeAnswer::Error(error))
@@ -143,7 +144,7 @@ impl NodeCalls {
                     "no leader has answered in time; start the missing nodes, then call again"
                 }
             };
-            call.refuse(Error::new(Code::Deadline, message).with_outcome(outcome));
+            call.refuse(Error::new(Code::Deadline, message).having(outcome));
         }
     }
 }

@@ -509,7 +509,7 @@ async fn book(service: &Service, handles: &Handles, random: &mut Random) -> Resu
 }
 
 /// How a transaction gives its idempotency key.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyForm {
     Unscoped,
     Transitional,
@@ -558,16 +558,31 @@ pub(super) async fn transfer(
     let cents = random.between(1, 100) as i64;
     let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
     let [form, other_form] = KeyForm::pair(service, id);
+    // Earlier releases store no refusal, and a key's other form is not bound by it.
+    let is_refusal_final = has_key && !service.plan.begins_outdated && form == other_form;
+    let may_be_refused = is_refusal_final && id.is_multiple_of(2);
     let commit = async |families: &[Family<Account>], form: KeyForm| {
         let payer = account(service, families, from);
+        let debit = if may_be_refused {
+            payer.change_if_covered(id, -cents)
+        } else {
+            payer.change(id, -cents)
+        };
         let transaction = families[0]
             .transaction()
-            .call(payer.change(id, -cents))
+            .call(debit)
             .call(account(service, families, to).change(id, cents));
         let transaction = if has_key { form.add_key(transaction, id, &payer) } else { transaction };
         let result = transaction.commit().await;
         let is_refused = result.as_ref().is_err_and(|error| error.code() == Code::Refused);
-        assert!(!is_refused, "transaction {id} is refused because of its own commit");
+        assert!(
+            may_be_refused || !is_refused,
+            "transaction {id} is refused because of its own commit"
+        );
+        if is_refused {
+            // The model checks that no copy of the request takes effect, earlier or later.
+            service.model.borrow_mut().refuse(id);
+        }
         result
     };
     let other_host =
@@ -579,6 +594,14 @@ pub(super) async fn transfer(
         Some(_) | None => commit(families, form).await,
     };
     tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
+    if result.as_ref().is_err_and(|error| error.code() == Code::Refused) {
+        // This call stands for a copy that was held up until the account could pay.
+        note_on(service, families, from).await?;
+        let late = commit(families, form).await;
+        assert!(late.is_err(), "transaction {id} commits after its refusal");
+        service.machines.count("refused transaction repeated by its key");
+        return Ok(());
+    }
     let (paid, received) =
         result.inspect_err(|error| record_failure(service, id, error.outcome()))?;
     service.model.borrow_mut().on_receipt(from, id, lengths_before[0], paid);
@@ -595,6 +618,11 @@ pub(super) async fn transfer(
         service.machines.count("transaction repeated by its key");
     }
     Ok(())
+}
+
+async fn note_on(service: &Service, families: &[Family<Account>], key: Key) -> Result {
+    let account = account(service, families, key);
+    write(service, key, Effect::None, |id| account.note(id)).await.map(drop)
 }
 
 /// Makes the same call through two nodes at once. Returns the more telling result.

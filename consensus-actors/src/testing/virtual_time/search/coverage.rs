@@ -102,6 +102,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("recover with enough disks", 30),
     ("overload", 15),
     ("refusal", 1_000),
+    ("refused transaction repeated by its key", 20),
     ("request sent twice", 20),
     ("restart with other families", 300),
     ("run of a workflow", 200),

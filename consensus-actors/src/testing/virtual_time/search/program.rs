@@ -161,6 +161,15 @@ impl Account {
         Ok(self.append(id))
     }
 
+    /// Like `change`, but each other change of the account turns its refusal on or off.
+    #[command(tx)]
+    fn change_if_covered(&mut self, id: u64, cents: i64) -> Result<Receipt, ()> {
+        if self.notes.len().is_multiple_of(2) {
+            return Err(());
+        }
+        self.change(id, cents)
+    }
+
     #[command(tx, program_only)]
     fn grant(&mut self, id: u64) -> Receipt {
         self.append(id)

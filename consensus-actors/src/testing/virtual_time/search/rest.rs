@@ -316,6 +316,7 @@ pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), S
     let lacks_zone = service.plan.has_zones && zones.len() < 3;
     // `check_desks` has accepted these branches.
     let has_branches_in_doubt = !lock(&service.outside).desks.prepared().is_empty();
+    let is_restored = host.shared().identity.seed_id.restored_at().is_some();
     let is_true = |problem: &str| {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
             // `Service::configure` gives every third node another value.
@@ -325,6 +326,7 @@ pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), S
                 .plan
                 .liar
                 .is_some_and(|liar| problem.contains(&format!("n{liar} signed two")))
+            || is_restored && problem.contains("the cluster has no backup")
             || lacks_zone && problem.contains("the loss of one zone")
             || lacks_room_for_repairs(host) && problem.contains("lack replicas")
             || has_branches_in_doubt && problem.contains("has branches in doubt")

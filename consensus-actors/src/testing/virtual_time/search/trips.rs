@@ -44,7 +44,7 @@ impl SagaDefinition for Trip {
 
     fn graph() -> Graph {
         let retry = Retry {
-            attempts_max: 60,
+            attempts_max: Some(60),
             base: Duration::from_millis(100),
             cap: Duration::from_secs(5),
         };

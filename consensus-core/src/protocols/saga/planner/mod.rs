@@ -23,6 +23,7 @@ use super::{
     mutant::Mutant,
     pending_requests::{PendingRequest, Phase, UnderWay},
     record::{Entry, Epoch, Order, Reason, Record, Seq},
+    retry::{PATIENCE, Retry},
     state::{Contradiction, Direction, OrderError, Standing, State},
 };
 use crate::base::{
@@ -30,6 +31,9 @@ use crate::base::{
     sorted::SortedMap,
     time::Time,
 };
+
+/// The cause of a compensation that was refused without one.
+const NO_REASON: Bytes = Bytes::from_static(b"the compensation was refused without a reason");
 
 /// A saga that is run by an executor.
 #[derive(Clone, Debug)]
@@ -265,18 +269,21 @@ impl Saga {
             }
             (Op::Undo, AttemptOutcome::Done(_)) => Record::Undone { step, attempts },
             (Op::Undo, AttemptOutcome::Rejected(cause)) => {
+                // An empty cause would say that there was no answer.
+                let cause = if cause.is_empty() { NO_REASON } else { cause };
                 Record::UndoFailed { step, cause, attempts }
             }
         };
         self.pending_requests.remove(&step);
         let is_again = matches!(record, Record::Rejected { .. })
             && self.class(step) == Class::Retriable
-            && !self.retry(step).is_last(pending.attempt);
+            && !self.is_last_attempt(now, pending);
         let is_refused = matches!(record, Record::Rejected { .. });
         self.write(now, record, out);
         if is_again {
             let pause = self.next_pause(step, pending.attempt);
-            self.schedule_request(step, Op::Action, pending.attempt + 1, now + pause);
+            let pause_min = self.retry(step).pause_min_after_rejection(now.since(pending.first_at));
+            self.schedule_again(pending, now + pause.max(pause_min));
         } else if is_refused && self.class(step) == Class::Retriable {
             self.write(now, Record::Unresolved { step, attempts }, out);
         }
@@ -298,9 +305,9 @@ impl Saga {
     /// Handles an attempt with an unknown outcome: requests it again, or gives up.
     fn on_unknown(&mut self, now: Time, pending: PendingRequest, out: &mut Vec<Effect>) {
         let step = pending.key.step;
-        if !self.retry(step).is_last(pending.attempt) {
+        if !self.is_last_attempt(now, pending) {
             let pause = self.next_pause(step, pending.attempt);
-            return self.schedule_request(step, pending.key.op, pending.attempt + 1, now + pause);
+            return self.schedule_again(pending, now + pause);
         }
         self.pending_requests.remove(&step);
         let attempts = self.attempts(step, pending.key.op);
@@ -417,8 +424,29 @@ impl Saga {
         let key = EffectKey { saga: self.id, step, op, round };
         let after = self.last;
         let phase = Phase::Resting(at);
-        let pending = PendingRequest { key, attempt, after, phase, is_postponed: false };
+        let pending =
+            PendingRequest { key, attempt, first_at: at, after, phase, is_postponed: false };
         self.pending_requests.insert(step, pending);
+    }
+
+    /// Schedules the attempt that follows `last`.
+    fn schedule_again(&mut self, last: PendingRequest, at: Time) {
+        self.schedule_request(last.key.step, last.key.op, last.attempt + 1, at);
+        let next = self.pending_requests.get_mut(&last.key.step).expect("it was just scheduled");
+        next.first_at = last.first_at;
+    }
+
+    /// Returns whether a request is given up if its present attempt fails.
+    fn is_last_attempt(&self, now: Time, pending: PendingRequest) -> bool {
+        let EffectKey { step, op, .. } = pending.key;
+        let needs_operator =
+            op == Op::Undo || matches!(self.class(step), Class::Pivot | Class::Retriable);
+        let retry = self.retry(step);
+        if needs_operator && retry.attempts_max.is_none() {
+            now.since(pending.first_at) >= PATIENCE
+        } else {
+            pending.attempt >= retry.attempts_before_pivot()
+        }
     }
 
     /// Sends the requests that are due.
@@ -475,7 +503,7 @@ impl Saga {
         self.graph.step(step).map_or(Class::NoEffect, |step| step.class)
     }
 
-    fn retry(&self, step: StepId) -> super::retry::Retry {
+    fn retry(&self, step: StepId) -> Retry {
         self.graph.step(step).map(|step| step.retry).unwrap_or_default()
     }
 

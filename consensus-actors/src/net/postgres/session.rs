@@ -1,13 +1,9 @@
 //! One connection to a server, and the task that reads and writes its socket.
 
 use std::{
-    collections::BTreeSet,
-    fmt,
     future::poll_fn,
     ops::{Deref, DerefMut},
     pin::pin,
-    ptr,
-    sync::Mutex,
     time::Duration,
 };
 
@@ -24,7 +20,7 @@ use tokio_postgres::{
     tls::{MakeTlsConnect, TlsConnect},
 };
 
-use crate::base::{postgres::StandbyMutant, runtime::spawn_on, sync::lock};
+use crate::base::{postgres::StandbyMutant, runtime::spawn_on};
 
 /// How long a dropped connection may take to end its session properly. If it takes longer, a statement
 /// is probably still running, and would keep its locks.
@@ -33,40 +29,18 @@ const CLOSE_TIME_LIMIT: Duration = Duration::from_millis(100);
 /// How long the server may take to cancel a statement. Then the socket is closed anyway.
 const CANCEL_TIME_LIMIT: Duration = Duration::from_secs(10);
 
-/// The addresses of the clients of all open [`Connection`]s. A barrier gets only a `&Client`, and
-/// has no other way to tell where that comes from.
-static OWN_CLIENTS: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
-
 /// A connection to a database, which dereferences to a client of [`tokio_postgres`].
 ///
 /// Dropping it cancels its statement and closes its socket, even if the server hangs. If the server
 /// stops waiting for its synchronous standby during a commit, the connection closes, so that the
 /// commit returns an error.
-pub struct Connection {
-    /// It is boxed so that its address stays the same.
-    client: Box<Client>,
+pub(crate) struct Session {
+    client: Client,
     /// Its drop ends the task of the socket.
     _in_use: oneshot::Sender<()>,
 }
 
-impl Connection {
-    /// Returns whether a client belongs to a connection of this type.
-    pub(crate) fn owns(client: &Client) -> bool {
-        lock(&OWN_CLIENTS).contains(&address_of(client))
-    }
-}
-
-fn address_of(client: &Client) -> usize {
-    ptr::from_ref(client).addr()
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        lock(&OWN_CLIENTS).remove(&address_of(&self.client));
-    }
-}
-
-impl Deref for Connection {
+impl Deref for Session {
     type Target = Client;
 
     fn deref(&self) -> &Client {
@@ -74,22 +48,16 @@ impl Deref for Connection {
     }
 }
 
-impl DerefMut for Connection {
+impl DerefMut for Session {
     fn deref_mut(&mut self) -> &mut Client {
         &mut self.client
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }
 
 /// A library for TLS, without its type.
 pub(crate) trait Connector: Send + Sync {
     /// Opens a connection, whose task runs on the caller's runtime.
-    fn connect<'a>(&'a self, config: &'a Config) -> BoxFuture<'a, Result<Connection, Error>>;
+    fn connect<'a>(&'a self, config: &'a Config) -> BoxFuture<'a, Result<Session, Error>>;
 }
 
 impl<T> Connector for T
@@ -99,7 +67,7 @@ where
     T::TlsConnect: Send,
     <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
 {
-    fn connect<'a>(&'a self, config: &'a Config) -> BoxFuture<'a, Result<Connection, Error>> {
+    fn connect<'a>(&'a self, config: &'a Config) -> BoxFuture<'a, Result<Session, Error>> {
         Box::pin(async move {
             let (client, socket) = config.connect(self.clone()).await?;
             let (in_use, dropped) = oneshot::channel();
@@ -119,9 +87,7 @@ where
                 // A pooler passes the request on only while the socket is open.
                 timeout(CANCEL_TIME_LIMIT, join(token.cancel_query(tls), serving)).await.ok();
             });
-            let client = Box::new(client);
-            lock(&OWN_CLIENTS).insert(address_of(&client));
-            Ok(Connection { client, _in_use: in_use })
+            Ok(Session { client, _in_use: in_use })
         })
     }
 }

@@ -1,0 +1,73 @@
+//! Shows requests that are no calls to the program's rule, and hides keys in reports.
+
+use consensus_core::scan::KeyRange;
+
+use super::{
+    Request,
+    routes::{RouteInfo, Seen},
+};
+use crate::{
+    answers::{FamilyStatus, RegionList},
+    base::error::Result,
+    net::access::{Access, Intent, Reach, Role},
+    node::access::authorization::{ask_rule, authorize},
+};
+
+/// The name under which the rule sees decisions.
+const DECISIONS: &str = "decisions";
+
+/// Asks the rule about a request, unless that is the job of its handler.
+#[inline]
+pub(super) fn check(route: &RouteInfo, request: &Request) -> Result {
+    let (group, operation) = match route.seen {
+        Seen::Nothing | Seen::Calls | Seen::Keys => return Ok(()),
+        Seen::Sagas(operation) => (&*request.path[0], operation.unwrap_or(&request.path[2])),
+        Seen::Decision => (DECISIONS, route.name),
+    };
+    let caller = request.caller();
+    let access = Access {
+        caller: caller.name.as_deref(),
+        role: caller.role,
+        group,
+        operation,
+        is_command: route.method != "GET",
+        key: None,
+        range: None,
+    };
+    ask_rule(&request.node, caller, &access)
+}
+
+/// Returns whether the caller may learn any key of a group or family.
+pub(super) fn may_see_keys(request: &Request, name: &str) -> bool {
+    request.caller().role == Role::Operate || check_scan(request, name, String::new()).is_ok()
+}
+
+/// Checks that the caller may list the keys with a prefix.
+pub(super) fn check_scan(request: &Request, name: &str, prefix: String) -> Result {
+    let group = request.node.catalog.group_or_family(name)?;
+    let scan = Intent::query("scan", Reach::of_scan(&KeyRange { prefix, ..KeyRange::default() }));
+    authorize(&request.node, request.caller(), &group, &scan)
+}
+
+/// Removes the boundaries of regions, and the warnings, which name keys.
+pub(super) fn hide_keys_of_regions(request: &Request, list: &mut RegionList) {
+    hide_keys_of_families(request, &mut list.families);
+    for rows in list.regions.chunk_by_mut(|first, second| first.family == second.family) {
+        if may_see_keys(request, &rows[0].family) {
+            continue;
+        }
+        for row in rows {
+            row.span = None;
+            row.hand_over = None;
+            row.warning = None;
+        }
+    }
+}
+
+pub(super) fn hide_keys_of_families(request: &Request, families: &mut [FamilyStatus]) {
+    for family in families {
+        if !family.warnings.is_empty() && !may_see_keys(request, &family.name) {
+            family.warnings.clear();
+        }
+    }
+}
