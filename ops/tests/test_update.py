@@ -117,6 +117,9 @@ class UpdatedScene(Scene):
         differences = [
             f"node {other.id} runs {release_of(other)}, and node {node.id} {release_of(node)}" for other in others
         ]
+        if others:
+            # This release has raised the version of the state that holds sagas.
+            differences.append("the members of trips run different versions")
         super().check_doctor(node, *faults, *differences)
 
     def check(self, node=None):
