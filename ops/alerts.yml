@@ -94,6 +94,13 @@ groups:
         annotations:
           summary: "A saga of {{ $labels.group }} needs an operator"
           runbook: docs/sagas.md
+      - alert: SagaFailing
+        expr: consensus_saga_attempts_max > 20
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A saga of {{ $labels.group }} keeps repeating a request; `saga list` says why"
+          runbook: docs/sagas.md#failures
       - alert: RunStuck
         expr: consensus_runs_stuck > 0
         for: 1m

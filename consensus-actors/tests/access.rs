@@ -295,6 +295,20 @@ async fn rule_keeps_a_tenant_to_its_prefix() {
     assert!(is_allowed(events.try_next().await));
 }
 
+// Goal: a second rule does not replace the first, and none can be added while a group serves.
+#[tokio::test]
+async fn all_rules_count_from_the_start() {
+    let served = Served::start();
+    served.node.authorize(|call| call.is_within("a/"));
+    served.node.authorize(|call| !call.is_command);
+    let (tills, _) = served.connect().await;
+    assert!(is_allowed(tills.at("a/1").cents().await));
+    assert!(!is_allowed(tills.at("a/1").touch().await));
+    assert!(!is_allowed(tills.at("b/1").cents().await));
+    let late = std::panic::AssertUnwindSafe(|| served.node.authorize(|_| false));
+    assert!(std::panic::catch_unwind(late).is_err());
+}
+
 // Goal: the signed requests of PBFT get the same checks. Method: a client believes no refusal, so
 // the refused calls end at their deadlines, and the state shows that they have not run.
 #[tokio::test]
@@ -487,7 +501,14 @@ async fn rule_sees_each_route() {
         let status = match (method, &*path) {
             (_, "/v1/transactions") => served.transaction_status("a", "touch"),
             // A batch has a status for each of its commands.
-            (_, "/v1/groups/{group}/batch") => continue,
+            (_, "/v1/groups/{group}/batch") => {
+                let mut answer = String::new();
+                let body = r#"{"calls": [{"key": "a", "call": "touch"}]}"#;
+                let mut socket =
+                    send(served.node.http().unwrap(), &format!("POST {filled}"), "", body);
+                socket.read_to_string(&mut answer).unwrap();
+                if answer.contains("CX195") { 403 } else { 200 }
+            }
             ("DELETE", "/v1/groups/{group}/keys") => {
                 served.status(&format!("DELETE {filled}?prefix=a"), "")
             }

@@ -1,6 +1,9 @@
 //! Timers, events, messages, singletons and scans, as a program uses them.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
 
 use consensus_actors::{
     Family, MemoryCluster, Protocol,
@@ -15,6 +18,7 @@ use crate::ports::free_address;
 mod atomic;
 mod failures;
 mod leaderless;
+mod singletons;
 mod splits;
 
 const BANK: Target<Account> = Target::named("bank");
@@ -304,6 +308,12 @@ async fn remote_client_has_all_calls() {
         node.id(id).data(data.path().join(id.to_string())).start().unwrap()
     };
     let nodes = [1, 2, 3].map(start);
+    static IS_CLOSED: AtomicBool = AtomicBool::new(false);
+    for node in &nodes {
+        node.authorize(|call| {
+            !IS_CLOSED.load(SeqCst) || !["events", "scan", "add"].contains(&call.operation)
+        });
+    }
     let local = host(&nodes, 2).await.remove(0);
     for group in local.groups() {
         soon(async { while group.transfer(Some(1)).await.is_err() {} }).await;
@@ -335,9 +345,7 @@ async fn remote_client_has_all_calls() {
         (None, Ok(Some(0)), Ok(()))
     );
     assert_eq!(bank.scan().keys().await.unwrap().items, ["b"]);
-    for node in nodes.iter() {
-        node.authorize(|call| !["events", "scan", "add"].contains(&call.operation))
-    }
+    IS_CLOSED.store(true, SeqCst);
     let refused =
         [bank.events().await.err(), bank.scan().keys().await.err(), pay(1).commit().await.err()];
     assert_eq!(refused.map(|error| error.unwrap().code()), [Code::Forbidden; 3]);

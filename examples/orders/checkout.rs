@@ -76,13 +76,13 @@ impl Checkout {
     }
 
     /// Nothing is undone once the parcel may have been sent.
-    #[step(pivot, concurrency = 128, retry(max = 2000, backoff = "50ms..2s"))]
+    #[step(pivot, concurrency = 128, retry(backoff = "50ms..2s"))]
     async fn ship(&self, cx: &SagaCx) -> StepOutcome<String> {
         let endpoint = (Service::Shipping, "ship");
         cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await
     }
 
-    #[step(retriable, retry(max = 2000, backoff = "50ms..2s"))]
+    #[step(retriable, retry(backoff = "50ms..2s"))]
     async fn confirm(&self, cx: &SagaCx, ship: &str) -> StepOutcome<String> {
         let order = self.order.clone();
         let parcel = ship.to_owned();

@@ -7,6 +7,7 @@ import json
 import os
 import random
 import shutil
+import signal
 import ssl
 import subprocess
 import tempfile
@@ -195,6 +196,34 @@ class Writer(threading.Thread):
         return self.count
 
 
+class Postgres:
+    """A server that ends with its test. With `primary`, it is a standby of that server."""
+
+    def __init__(self, case, primary=None):
+        self.programs = Path(shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))).resolve().parent
+        self.port = next(PORTS)
+        self.address = f"host=127.0.0.1 port={self.port} user=depot dbname=postgres"
+        # PostgreSQL refuses to run as root.
+        as_nobody, data = ["unshare", "--map-user=nobody"], f"database-{self.port}"
+        if primary:
+            run(*as_nobody, self.programs / "pg_basebackup", "-R", "--no-sync", "-c", "fast", "-D", data, "-d", primary.address)
+        else:
+            run(*as_nobody, self.programs / "initdb", "--auth=trust", "--username=depot", "--no-sync", data)
+        options = ["-p", str(self.port), "-k", "", "-F", "-c", "max_prepared_transactions=100"]
+        command = [*as_nobody, self.programs / "postgres", "-D", data, *options]
+        self.process = case.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
+        case.addCleanup(self.crash)
+        eventually(lambda: "accepting" in run(self.programs / "pg_isready", "-d", self.address, code=None))
+
+    def sql(self, statements):
+        return run(self.programs / "psql", "-At", "-c", statements, self.address).split()
+
+    def crash(self):
+        """Ends all processes of the server at once, without a checkpoint."""
+        self.process.send_signal(signal.SIGQUIT)
+        self.process.wait()
+
+
 class Case(unittest.TestCase):
     """A test in a directory of its own. If it fails, the ends of the nodes' logs are printed."""
 
@@ -215,16 +244,8 @@ class Case(unittest.TestCase):
 
     def start_postgres(self):
         """Returns the connection string, and a function that runs SQL."""
-        programs = Path(shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))).resolve().parent
-        # PostgreSQL refuses to run as root.
-        as_nobody, port = ["unshare", "--map-user=nobody"], next(PORTS)
-        run(*as_nobody, programs / "initdb", "--auth=trust", "--username=depot", "--no-sync", "database")
-        command = [*as_nobody, programs / "postgres", "-D", "database", "-p", str(port), "-k", "", "-F"]
-        server = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
-        self.addCleanup(server.terminate)
-        address = f"host=127.0.0.1 port={port} user=depot dbname=postgres"
-        eventually(lambda: "accepting" in run(programs / "pg_isready", "-d", address, code=None))
-        return address, lambda sql: run(programs / "psql", "-At", "-c", sql, address).split()
+        server = Postgres(self)
+        return server.address, server.sql
 
     def cluster(self, count=3, seed=None, **settings):
         """Returns founders that are not started."""

@@ -1,6 +1,8 @@
 //! The application for the tests in `ops/tests`. It takes orders on its standard input, and prints
 //! one line for each.
 
+#[cfg(feature = "postgres")]
+mod fixture_bank;
 #[cfg(all(feature = "postgres", feature = "workflows"))]
 mod fixture_workflow;
 
@@ -24,6 +26,9 @@ use consensus_actors::{
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
     node.authorize(|call| call.operation != "reset" || call.caller == Some("admin"));
+    if env::var_os("VAULT").is_some() {
+        node.authorize(|call| call.operation != "export" || call.key != Some("secret"));
+    }
     node.routes(|config| _ = config.route("/who", None, web::get().to(who)))?;
     let shop = web::Data::new(node.host::<Shop>("shop").await?);
     if let Ok(path) = env::var("ROUTE") {
@@ -56,7 +61,6 @@ async fn main(node: Node) -> consensus_actors::Result {
         node.family::<Tag>("tags").groups(2).sharding(consensus_actors::Sharding::Hash).await?;
     }
     if env::var_os("VAULT").is_some() {
-        node.authorize(|call| call.operation != "export" || call.key != Some("secret"));
         let vault = node.family::<Safe>("vault").groups(1).await?;
         vault.at("a").fill().await?;
     }
@@ -68,7 +72,7 @@ async fn main(node: Node) -> consensus_actors::Result {
         Ok("new") => drop(node.family::<Meter>("meters").groups(1).await?),
         Ok(_) | Err(_) => {}
     }
-    let sagas = node.sagas("orders").register::<Purchase>().await?;
+    let sagas = node.sagas("orders").register::<Purchase>().register::<Notice>().await?;
     std::thread::spawn(move || {
         let system = actix_rt::System::new();
         for line in io::stdin().lines().map_while(Result::ok) {
@@ -79,6 +83,8 @@ async fn main(node: Node) -> consensus_actors::Result {
     });
     #[cfg(all(feature = "postgres", feature = "workflows"))]
     fixture_workflow::host(&node).await?;
+    #[cfg(feature = "postgres")]
+    fixture_bank::host(&node).await?;
     node.run().await
 }
 
@@ -89,6 +95,7 @@ async fn carry_out(line: &str, sagas: &Sagas) -> consensus_actors::Result<String
                 Purchase { item: item.into(), service: service.into(), gate: gate.into() };
             Ok(format!("{:032x}", sagas.start(purchase).await?.id().0))
         }
+        ["notify"] => Ok(format!("{:032x}", sagas.start(Notice {}).await?.id().0)),
         [operation, address, directory] => {
             let connecting = ShopClient::connect([address], "shop").deadline("2s");
             let shop =
@@ -425,5 +432,17 @@ impl Meter {
     #[query]
     fn unbilled(&self) -> BTreeMap<String, u64> {
         self.unbilled.clone()
+    }
+}
+
+/// A saga whose service never answers.
+#[derive(Clone, Serialize, Deserialize)]
+struct Notice {}
+
+#[saga(version = 1)]
+impl Notice {
+    #[step(pivot, retry(backoff = "10ms..20ms"))]
+    async fn send(&self, _cx: &SagaCx) -> StepOutcome<()> {
+        StepOutcome::unknown("the key has expired")
     }
 }

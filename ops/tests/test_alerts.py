@@ -109,6 +109,10 @@ class Alerts(Case):
         expect("SagaStuck", first, f"saga show orders {saga}")
         first.cli("saga", "abandon", "orders", saga, "--reason=no service")
         self.assertIn("admin: no service", str(second.get(f"/v1/sagas/orders/{saga}")))
+        saga = first.tell("notify")
+        expect("SagaFailing")
+        self.assertIn("the key has expired", first.cli("saga", "list", "orders"))
+        first.cli("saga", "abandon", "orders", saga, "--reason=no key")
 
         first.cli("workflow", "start", "shipments", "empty", '{"parcels":0}')
         expect("RunStuck", first, "shipments has a stuck run")

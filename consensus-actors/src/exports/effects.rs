@@ -41,8 +41,9 @@ pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
 
 pub use super::eventual::Delete;
 pub use crate::{
+    group::calls::fence::FencingToken,
     group::streams::cursor::Cursor,
-    node::extensions::{singletons::FencingToken, sinks::Message},
+    node::extensions::sinks::Message,
     replicated::{
         Deletable, TypedClient,
         streams::{Event, Events, HasEvents, Subscribing, Watch},

@@ -11,7 +11,7 @@ pub(crate) mod settings;
 pub(crate) mod catalog;
 
 // What a node asks its peers.
-mod peer_questions;
+pub(crate) mod peer_questions;
 
 // The node's own files, and the lock on them.
 pub(crate) mod data_directory;

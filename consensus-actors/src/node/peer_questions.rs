@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{base::runtime, net::transport::Feature, node::Shared};
 
+/// Only members can send these. `api/http/rule_tests.rs` says where the program's rule sees each.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Question {
     /// Answered with the origins that the peer knows.

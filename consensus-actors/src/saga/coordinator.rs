@@ -124,6 +124,9 @@ pub(super) struct WaitForCommand {
     pub(super) to: oneshot::Sender<Result<Option<String>>>,
 }
 
+/// The metrics read how often the most persistent failure was tried. Only the executor answers.
+pub(super) struct ReadAttemptsMax(pub(super) oneshot::Sender<u32>);
+
 /// An operator reads the present requests of a saga.
 pub(super) struct ReadLiveState {
     pub(super) saga: SagaId,
@@ -142,7 +145,7 @@ macro_rules! messages {
 
 messages! {
     LeaderChanged, Applied, Claimed, Written, Replied, NewsReceived, WaitForSaga, WaitForCommand,
-    ReadLiveState, ReadLastErrors
+    ReadLiveState, ReadLastErrors, ReadAttemptsMax
 }
 
 impl Coordinator {
@@ -529,6 +532,16 @@ impl Handler<ReadLastErrors> for Coordinator {
         let _guard = AbortOnPanic("saga coordinator");
         if let Role::Executing(executor, _) = &self.role {
             to.send(sagas.into_iter().map(|saga| executor.last_error(saga)).collect()).ok();
+        }
+    }
+}
+
+impl Handler<ReadAttemptsMax> for Coordinator {
+    type Result = ();
+
+    fn handle(&mut self, ReadAttemptsMax(to): ReadAttemptsMax, _: &mut Self::Context) {
+        if let Role::Executing(executor, _) = &self.role {
+            to.send(executor.attempts_max()).ok();
         }
     }
 }

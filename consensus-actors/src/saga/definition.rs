@@ -22,6 +22,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     group::calls::encoding::decode,
+    group::calls::step_keys,
 };
 
 /// The future of a step or of its compensation.
@@ -180,10 +181,13 @@ impl<S: SagaDefinition> Definition for Typed<S> {
                 }
             };
             let step = cx.key().step;
-            match cx.key().op {
-                Op::Action => of_action(input.act(step, &cx).await),
-                Op::Undo => of_undo(input.undo(step, &cx, output).await),
-            }
+            let attempt = async {
+                match cx.key().op {
+                    Op::Action => of_action(input.act(step, &cx).await),
+                    Op::Undo => of_undo(input.undo(step, &cx, output).await),
+                }
+            };
+            step_keys::scope(cx.request(), attempt).await
         })
     }
 }

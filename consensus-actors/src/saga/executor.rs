@@ -431,6 +431,12 @@ impl ExecutorState {
         })
     }
 
+    /// Returns the highest number of attempts at a request that has not succeeded yet.
+    pub(super) fn attempts_max(&self) -> u32 {
+        let requests = self.held.values().flat_map(|held| held.saga.under_way());
+        requests.map(|request| request.attempts).max().unwrap_or_default()
+    }
+
     /// Returns the requests that are to be sent.
     pub(super) fn take_attempts(&mut self) -> Vec<Attempt> {
         mem::take(&mut self.attempts)

@@ -17,11 +17,13 @@ struct Closures {
     failed_now: Option<(usize, String)>,
 }
 
-/// Runs a command that may use guards.
+/// Runs a command. `#[replicated]` does this for each one, because any of them may use a guard.
+#[inline]
 pub fn with_guards<R>(cx: &mut Cx, command: impl FnOnce(&mut Cx) -> R) -> R {
     /// Ends the scope, also after a panic.
     struct Scope;
     impl Drop for Scope {
+        #[inline]
         fn drop(&mut self) {
             COMMAND.set(None);
         }

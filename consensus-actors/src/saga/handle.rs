@@ -12,7 +12,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::{
-    coordinator::{Coordinator, ReadLastErrors, ReadLiveState, WaitForCommand, WaitForSaga},
+    coordinator::{
+        Coordinator, ReadAttemptsMax, ReadLastErrors, ReadLiveState, WaitForCommand, WaitForSaga,
+    },
     definition::{Definitions, SagaDefinition},
     early_write::IdleEpoch,
     listed::{Listed, Saga},
@@ -27,6 +29,7 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
+    group::calls::step_keys,
     group::calls::{
         call::{Call, await_answer},
         encoding::{decode, encode},
@@ -244,9 +247,13 @@ impl Sagas {
         let begin = Begin { definition, digest, input, holds, parent };
         let first_write = self.idle_epoch.first_write(saga, &begin, registered.graph());
         let first_write = first_write.map(|write| self.client.apply(&write));
-        let begun = self.client.apply(&Command::Begin(saga, begin)).send()?;
-        // Its result does not matter: the executor writes what is missing.
-        drop(first_write.map(Call::send));
+        // If a step starts this saga, its next attempt must not get the same refusal again.
+        let begun = step_keys::without(|| {
+            let begun = self.client.apply(&Command::Begin(saga, begin)).send();
+            // Its result does not matter: the executor writes what is missing.
+            drop(first_write.map(Call::send));
+            begun
+        })?;
         let answer = await_answer(begun).await?;
         let reply = decode(&answer.reply)?;
         let token = answer.token.ok_or_else(Error::without_token)?;
@@ -354,6 +361,13 @@ impl Sagas {
             Answer::Rows(rows) => Ok(rows.into_iter().map(|row| self.listed(row)).collect()),
             other => Err(unexpected_answer(&other)),
         }
+    }
+
+    /// Returns the highest number of attempts at a pending request, if this node is the executor.
+    pub(crate) async fn attempts_max(&self) -> Option<u32> {
+        let (to, answer) = oneshot::channel();
+        self.coordinator.do_send(ReadAttemptsMax(to));
+        answer.await.ok()
     }
 
     fn listed(&self, Row { saga, definition, records, standing, waits }: Row) -> Listed {

@@ -53,7 +53,7 @@ pub(super) enum End {
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
 
 /// For so long the caller of a committed transaction waits until its services have committed too.
-const SERVICE_COMMIT_WAIT: Duration = Duration::from_secs(2);
+pub(super) const SERVICE_COMMIT_WAIT: Duration = Duration::from_secs(2);
 
 /// No group's time is assumed to be further ahead of what this node knows: a hundred years.
 const TIME_AHEAD_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -166,7 +166,8 @@ impl Attempt {
         progress: Option<Arc<Progress>>,
     ) -> Box<Self> {
         let is_ordered = setbacks.attempts > 0;
-        let is_optimistic = setbacks.attempts < OPTIMISTIC_ATTEMPTS;
+        // A fence is checked while all groups are locked, the home too.
+        let is_optimistic = setbacks.attempts < OPTIMISTIC_ATTEMPTS && plan.fence.is_none();
         let timed = plan.branches.iter().enumerate().filter(|(_, branch)| branch.can_share_time());
         let mut times = BTreeMap::from_iter(timed.map(|(at, _)| (at, WallTime::default())));
         let shares_time = times.len() > 1;

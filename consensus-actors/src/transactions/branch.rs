@@ -27,6 +27,7 @@ use crate::{
     config::sharding::{group_name, group_of},
     group::calls::{
         encoding::check_size,
+        fence::Fence,
         pending_call::{CallSink, HostedGroupInfo},
     },
 };
@@ -158,6 +159,8 @@ pub(crate) struct Plan {
     pub(super) calls: usize,
     /// Whether it has few enough participants to lock those that are only read.
     pub(super) may_lock_reads: bool,
+    /// The run of a singleton that must still be the latest when the transaction commits.
+    pub(super) fence: Option<Arc<Fence>>,
 }
 
 impl Plan {
@@ -213,9 +216,10 @@ impl Plan {
         check_limits(&branches)?;
         let mut home = HomeGroup { sink: group_sink(&info)?, info, key: None };
         let mut key_home = None;
-        // A transaction that changes nothing can be repeated.
+        // A transaction that changes nothing can be repeated, and needs no fence.
+        let changes = !branches.iter().all(Branch::only_reads);
         if let Some((key, digest, former)) = key
-            && !branches.iter().all(Branch::only_reads)
+            && changes
         {
             let named = branches.iter().filter_map(Branch::group);
             let first = named.min_by_key(|info| family_or_name(info)).unwrap_or(&home.info);
@@ -224,6 +228,7 @@ impl Plan {
         }
         Ok(Self {
             may_lock_reads: branches.len() <= PARTICIPANTS_MAX,
+            fence: Fence::current().filter(|_| changes),
             branches,
             home,
             key_home,
@@ -411,7 +416,7 @@ pub(super) fn foreign_call() -> Error {
 ///
 /// The hash in a claim names families, and has the requests to services. That at the former home
 /// names groups, and lacks these requests.
-fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
+pub(super) fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
     /// Has room for a short call, with the name of its group.
     const USUAL_CALL_BYTES: usize = 128;
     let mut bytes = Vec::with_capacity(calls.len() * USUAL_CALL_BYTES);

@@ -390,7 +390,10 @@ impl<T> Transaction<T> {
         #[cfg(feature = "simulation")]
         let observed = simulated::begin(&|| calls.iter().map(describe).collect());
         let replies = match protocol {
-            CommitProtocol::TwoPhaseCommit => run(home, calls, key, timeout).await,
+            CommitProtocol::TwoPhaseCommit => {
+                let key = key.or_else(|| CallersKey::of_step(&calls));
+                run(home, calls, key, timeout).await
+            }
             protocol => run_without_group(home, protocol, calls, key, timeout).await,
         };
         #[cfg(feature = "simulation")]

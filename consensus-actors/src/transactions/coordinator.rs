@@ -31,7 +31,10 @@ use crate::{
         runtime,
     },
     config::sharding::root_id,
-    group::{calls::source::Source, write_pause::WritePause},
+    group::{
+        calls::{fence::Fence, source::Source},
+        write_pause::WritePause,
+    },
     net::transport::Reports,
     surroundings::Limits,
     telemetry::recorder::Metrics,
@@ -81,6 +84,7 @@ struct Run {
 struct RunWithoutGroup {
     protocol: CommitProtocol,
     calls: Vec<PlannedCall>,
+    fence: Option<Arc<Fence>>,
     admitted: Admitted,
     deadline: Instant,
     source: Source,
@@ -147,6 +151,7 @@ impl CoordinatorHandle {
         self.address.do_send(RunWithoutGroup {
             protocol,
             calls,
+            fence: Fence::current(),
             admitted,
             deadline,
             source,
@@ -189,11 +194,10 @@ impl Handler<RunWithoutGroup> for Coordinator {
         if !runtime::is_running() {
             return;
         }
-        let RunWithoutGroup { protocol, calls, admitted, deadline, source, answer } = run;
+        let RunWithoutGroup { protocol, calls, fence, admitted, deadline, source, answer } = run;
         let services = Arc::clone(&self.0.services);
         runtime::spawn(source.scope(async move {
-            let commit =
-                || atomic_commit::commit(services, protocol, calls, deadline - Instant::now());
+            let commit = || atomic_commit::commit(services, protocol, calls, fence, deadline);
             run_in_turn(admitted, commit, answer).await;
         }));
     }

@@ -5,12 +5,14 @@ use consensus_core::internal::SCOPES_FROM;
 use tokio::time::Instant;
 
 use super::branch::Plan;
+use super::branch::{PlannedCall, digest};
 use crate::{
     base::{
         error::{Code, Error, Result},
         known_bugs::KnownBug,
     },
     group::calls::node_request::Scope,
+    group::calls::step_keys,
 };
 
 /// An idempotency key as its caller has given it.
@@ -28,6 +30,12 @@ impl CallersKey {
             return Err(Error::new(Code::InvalidKey, message));
         }
         Ok(text.map(|text| Self { text, scope }))
+    }
+
+    /// Returns the key for a transaction that has none, if the running code is the step of a saga.
+    pub(super) fn of_step(calls: &[PlannedCall]) -> Option<Self> {
+        let text = step_keys::key_of_transaction(|| digest(calls, true))?;
+        Some(Self { text, scope: None })
     }
 
     /// Returns whether each attempt claims the key for a whole family or group.

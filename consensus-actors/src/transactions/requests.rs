@@ -164,8 +164,7 @@ impl Attempt {
             participants,
             replies: replies.unwrap_or_default(),
         };
-        let answer =
-            send_with(Arc::clone(&self.home.sink), &command, task.as_ref(), Some(self.time_left()));
+        let answer = self.send_commit(command, task);
         self.request(async move {
             match answer.await {
                 Ok(Answer::Accepted { replies }) => {
@@ -185,6 +184,24 @@ impl Attempt {
                 Err(_) => (Event::Decided(Vote::Lost), None, Answered::Nothing),
             }
         });
+    }
+
+    /// Sends the entry that commits. For a singleton, it first checks that no later run has begun.
+    fn send_commit(
+        &self,
+        command: TransactionCommand,
+        task: Option<KeyTask>,
+    ) -> impl Future<Output = Result<Answer>> + use<> {
+        let home = Arc::clone(&self.home.sink);
+        let left = self.time_left();
+        let Some(fence) = self.plan.fence.clone() else {
+            return send_with(home, &command, task.as_ref(), Some(left)).left_future();
+        };
+        let checked = async move {
+            fence.check(left).await?;
+            send_with(home, &command, task.as_ref(), Some(left)).await
+        };
+        checked.boxed_local().right_future()
     }
 
     /// Asks the home what it has decided, until it answers.

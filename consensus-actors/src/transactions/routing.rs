@@ -47,6 +47,7 @@ impl Plan {
             home,
             key_home,
             scoped_key: self.scoped_key.clone(),
+            fence: self.fence.clone(),
             ..**self
         }))
     }

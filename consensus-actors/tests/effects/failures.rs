@@ -19,6 +19,12 @@ struct Book {
     requests: u32,
 }
 
+#[derive(Clone, Debug, Serialize, Deserialize, Deterministic)]
+struct Order {
+    of: saga::Request,
+    cents: u64,
+}
+
 #[replicated]
 impl Book {
     #[command]
@@ -52,13 +58,22 @@ impl Book {
         (reply, self.requests)
     }
 
+    /// Does the same for a request in another type, and passes a rejection on as an error.
+    #[command]
+    fn try_step(&mut self, order: Order) -> Result<(), String> {
+        match self.step(order.of, order.cents).0 {
+            Guarded::Rejected(cause) => Err(cause),
+            Guarded::Done(()) | Guarded::Refused => Ok(()),
+        }
+    }
+
     #[query]
     fn first_two(&self) -> (u64, u64) {
         (self.cents[&0], self.cents[&1])
     }
 }
 
-// Goal: a failure leaves no change, and loses no earlier one, whichever way the replica undoes it.
+// Goal: a failure leaves no change, and loses no earlier one, under each method of undoing.
 // Method: a small state is copied, a large one gets a spare, and one on disk is rebuilt from its
 // row. A transaction in between changes the state past the spare.
 #[tokio::test(flavor = "multi_thread")]
@@ -114,7 +129,7 @@ async fn failed_timer_becomes_a_dead_letter() {
 }
 
 // Goal: the closure of a guard leaves no change if it fails. The rest of its command counts once,
-// and the rejection is kept for a late duplicate, whichever way the replica undoes commands.
+// and the rejection is kept for a late duplicate, under each method of undoing.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_step_is_undone_and_remembered() {
     let request = |number: u64| saga::Request {
@@ -145,6 +160,11 @@ async fn rejected_step_is_undone_and_remembered() {
                 let done = book.step(request(2 * round + 1), 1).await.unwrap();
                 assert_eq!(done, (Guarded::Done(()), 3 * round as u32));
                 assert_eq!(book.first_two().await.unwrap(), (100 - round, 100 + round));
+            }
+            for cents in [1_000, 1] {
+                let reply = book.try_step(Order { of: request(100), cents }).await;
+                assert_eq!(reply, Ok(Err("not covered".to_owned())));
+                assert_eq!(book.first_two().await.unwrap(), (80, 120));
             }
         }
     }

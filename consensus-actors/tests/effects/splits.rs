@@ -4,9 +4,10 @@ use std::{
     collections::BTreeMap,
     io::{Read, Write},
     net::TcpStream,
+    sync::{Arc, Mutex},
 };
 
-use consensus_actors::{Family, effects::Events, prelude::*};
+use consensus_actors::{Family, Sharding, effects::Events, prelude::*};
 
 use super::{Account, AccountClient, host, next, soon};
 use crate::ports::free_address;
@@ -14,7 +15,7 @@ use crate::ports::free_address;
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// Repeats an operator's request until the answer has a text.
-fn operate(node: &Node, path: &str, wanted: &str) {
+pub(super) fn operate(node: &Node, path: &str, wanted: &str) {
     let is_done = |attempt: u64| {
         std::thread::sleep(std::time::Duration::from_millis(50 * attempt.min(1)));
         let mut socket = TcpStream::connect(node.http().unwrap()).unwrap();
@@ -123,4 +124,62 @@ async fn a_node_follows_its_keys() {
 async fn a_remote_client_follows_its_keys() {
     check("range", true).await;
     check("hash", true).await;
+}
+
+// Goal: a tenant reaches its keys in all regions, and no answer has the key of another tenant.
+// Method: regions begin at keys of both. A relay records all that the node sends to the client.
+#[tokio::test(flavor = "multi_thread")]
+async fn tenant_learns_no_foreign_boundary() {
+    let data = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let builder = Node::builder().found_if_empty().peer(1, &address).http("127.0.0.1:0");
+    let node = builder.data(data.path()).start().unwrap();
+    node.authorize(|call| call.is_within("m/"));
+    let local = node.family::<Account>("bank").groups(1).sharding(Sharding::Range).await.unwrap();
+    let own = ["m/1", "m/2", "m/3"];
+    for key in own.iter().chain(&["a/secret", "z/secret"]) {
+        local.at(*key).add(1).await.unwrap().unwrap();
+    }
+    for key in ["a/secret", "m/2", "z/secret"] {
+        operate(&node, &format!("bank/split?at={key}"), "\"done\":true");
+    }
+    let relay = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relay_address = relay.local_addr().unwrap().to_string();
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    tokio::spawn(record(relay, address, Arc::clone(&sent)));
+    let connect = async || AccountClient::connect([&relay_address], "bank").family().await.unwrap();
+
+    let bank = connect().await;
+    for key in own {
+        assert_eq!(bank.at(key).add(1).await, Ok(Ok(2)));
+    }
+    assert_eq!(connect().await.scan().prefix("m/").keys().await.unwrap().items, own);
+    let descending = connect().await.scan().prefix("m/").descending().keys().await;
+    assert!(descending.unwrap().items.iter().rev().eq(own));
+    assert_eq!(
+        next(&mut connect().await.at("m/3").events().oldest().await.unwrap()).await,
+        Some(1)
+    );
+    let sent = String::from_utf8_lossy(&sent.lock().unwrap()).into_owned();
+    assert!(sent.contains("m/2") && !sent.contains("secret"));
+    node.stop();
+}
+
+/// Passes connections on to a node, and records what that sends.
+async fn record(relay: tokio::net::TcpListener, node: String, sent: Arc<Mutex<Vec<u8>>>) {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    loop {
+        let (mut from_client, mut to_client) = relay.accept().await.unwrap().0.into_split();
+        let (mut from_node, mut to_node) =
+            tokio::net::TcpStream::connect(&node).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_node).await });
+        let sent = Arc::clone(&sent);
+        tokio::spawn(async move {
+            let mut bytes = Vec::new();
+            while from_node.read_buf(&mut bytes).await.is_ok_and(|count| count > 0) {
+                sent.lock().unwrap().extend(&bytes);
+                to_client.write_all(&std::mem::take(&mut bytes)).await.ok();
+            }
+        });
+    }
 }

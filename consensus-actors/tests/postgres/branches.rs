@@ -207,7 +207,8 @@ async fn old_outcomes_are_deleted() {
     service.get().commit_prepared(TransactionId(7)).await.unwrap();
     service.get().commit_prepared(TransactionId(7)).await.expect("its row is there");
     let client = ledger.client().await;
-    while !client.query("SELECT FROM transaction_outcome", &[]).await.unwrap().is_empty() {
+    let row = format!("SELECT FROM transaction_outcome WHERE id = '{}'", TransactionId(7));
+    while !client.query(&row, &[]).await.unwrap().is_empty() {
         sleep(kept / 4).await;
     }
     assert_eq!(ledger.cents("7").await, 7);

@@ -16,6 +16,8 @@ mod failures;
 mod like_psql;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod owners;
+mod plain_sql;
 mod proxy;
 mod read_model;
 mod recovery;

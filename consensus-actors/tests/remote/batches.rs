@@ -50,6 +50,10 @@ struct Cluster {
 impl Cluster {
     /// Returns a cluster in which all clients send batches.
     async fn start(protocol: Protocol) -> Self {
+        Self::prepared_by(|_| {}, protocol).await
+    }
+
+    async fn prepared_by(prepare: fn(&Node), protocol: Protocol) -> Self {
         let data = TempDir::new().unwrap();
         let addresses = [(); 3].map(|()| free_address());
         let builders = nodes(&addresses, &data).into_iter();
@@ -58,6 +62,7 @@ impl Cluster {
         // After a panic, the nodes must stop before their directory is removed.
         let mut cluster = Self { nodes, clients: Vec::new(), _data: data };
         for node in &cluster.nodes {
+            prepare(node);
             cluster.clients.push(node.host::<Tickets>("tickets").await.unwrap());
         }
         transfer_with_retries(|| cluster.clients[0].client().transfer(Some(1))).await;
@@ -128,10 +133,8 @@ async fn long_replies_arrive() {
 // Goal: the application's rule refuses a command in a batch, and only that one.
 #[actix::test]
 async fn rule_sees_each_command() {
-    let cluster = Cluster::start(Protocol::Raft).await;
-    for node in cluster.nodes.iter() {
-        node.authorize(|call| call.operation != "print");
-    }
+    let forbid_printing = |node: &Node| node.authorize(|call| call.operation != "print");
+    let cluster = Cluster::prepared_by(forbid_printing, Protocol::Raft).await;
     let remote = &cluster.clients[3];
     let sold = remote.sold().await.unwrap();
     let (first, printed, second) = tokio::join!(

@@ -11,6 +11,7 @@ mod macros;
 mod nested;
 mod operators;
 mod order;
+mod plain_calls;
 mod running;
 mod shown;
 mod tools;

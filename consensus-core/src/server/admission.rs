@@ -126,7 +126,7 @@ impl<C, R> Server<C, R> {
         self.replica.check_not_internal(command).map_err(Refusal::Internal)?;
         if GroupCommand::is_encoded_in(command)
             && !self.replica.state_type().effects.is_deletable
-            && let Some(EffectCommand::Delete(_)) = EffectCommand::in_request(command)
+            && EffectCommand::key_deleted_by(command).is_some()
         {
             return Err(Refusal::NotDeletable);
         }

@@ -19,7 +19,7 @@ pub fn successor(text: &str) -> String {
 }
 
 /// Returns the first text that sorts after all texts with this prefix, if there is one.
-fn end_of_prefix(prefix: &str) -> Option<String> {
+pub(super) fn end_of_prefix(prefix: &str) -> Option<String> {
     let mut end = prefix.trim_end_matches(char::MAX).to_owned();
     let last = end.pop()?;
     end.extend((last..=char::MAX).nth(1));

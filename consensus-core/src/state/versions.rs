@@ -39,6 +39,11 @@ impl Versions {
         self.framework >= 9
     }
 
+    /// Returns whether fencing tokens also cover deletions, and the singletons of other groups.
+    pub fn fences_everything(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns whether a prepared branch can be tried again at a later time.
     pub fn retimes_branches(self) -> bool {
         self.framework >= 9

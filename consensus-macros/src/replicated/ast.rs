@@ -94,13 +94,6 @@ impl Operation<'_> {
         self.takes_cx && crate::tokens::text(&last.ty).contains('<')
     }
 
-    /// Returns whether this is a command whose signature names the types of a saga's guard.
-    pub(crate) fn may_use_guard(&self) -> bool {
-        let signature = crate::tokens::text(&self.function.sig);
-        self.kind == Kind::Command
-            && ["Request", "Guarded"].iter().any(|name| signature.contains(name))
-    }
-
     /// Returns the method's documentation attributes.
     pub(crate) fn docs(&self) -> Vec<&Attribute> {
         attributes(self.function, "doc")

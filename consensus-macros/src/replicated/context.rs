@@ -88,20 +88,6 @@ impl<'a> Context<'a> {
 
     /// Returns the call of an operation's method with the fields of `message`.
     pub(crate) fn call(&self, operation: &Operation<'_>) -> TokenStream {
-        let call = self.atomic_call(operation);
-        if !operation.may_use_guard() {
-            return call;
-        }
-        let private = &self.private;
-        let cx = if operation.takes_cx || operation.atomic_since.is_some() {
-            quote!(cx)
-        } else {
-            quote!(_)
-        };
-        quote!(#private::with_guards(cx, |#cx| #call))
-    }
-
-    fn atomic_call(&self, operation: &Operation<'_>) -> TokenStream {
         let Some(since) = &operation.atomic_since else {
             return self.call_on(&quote!(self), operation);
         };

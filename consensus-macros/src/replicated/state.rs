@@ -176,7 +176,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             #atomic
 
             fn apply(&mut self, cx: &mut #private::Cx, message: Self::Command) -> Self::Reply {
-                #apply
+                #private::with_guards(cx, |cx| #apply)
             }
 
             fn answer(&self, message: Self::Query) -> Self::Answer {

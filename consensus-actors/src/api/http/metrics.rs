@@ -368,5 +368,9 @@ async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauge
         && let Ok(stuck) = sagas.stuck(None).await
     {
         gauges.set("sagas_stuck", "Sagas that need an operator, up to 1024.", stuck.len() as f64);
+        if let Some(attempts) = sagas.attempts_max().await {
+            let help = "The most attempts at a step or compensation that has not succeeded yet.";
+            gauges.set("saga_attempts_max", help, f64::from(attempts));
+        }
     }
 }

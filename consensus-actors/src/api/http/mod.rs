@@ -45,6 +45,8 @@ mod regions;
 mod replicas;
 pub(crate) mod routes;
 mod rule;
+#[cfg(test)]
+mod rule_tests;
 #[cfg(feature = "workflows")]
 mod runs;
 mod sagas;

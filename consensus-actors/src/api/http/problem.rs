@@ -21,8 +21,8 @@ pub(super) struct ProgramRoute {
 }
 
 impl ProgramRoute {
-    /// Runs the program's middleware and handler. Whichever of them turns an error into a
-    /// response, the rules of this route apply.
+    /// Runs the program's middleware and handler. The rules of this route apply to each error that
+    /// they turn into a response.
     pub(super) fn scope<F: Future>(self, handling: F) -> impl Future<Output = F::Output> {
         PROGRAM_ROUTE.scope(self, handling)
     }

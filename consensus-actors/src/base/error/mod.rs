@@ -94,9 +94,9 @@ impl Error {
     }
 
     /// Sets the outcome of the call that has failed.
-    pub(crate) fn having(mut self, outcome: Outcome) -> Self {
-        self.outcome = outcome;
-        self
+    pub(crate) fn having(self, outcome: Outcome) -> Self {
+        // The outcome of one call says nothing about the request that has made it.
+        Self { outcome, is_outcome_stated: false, ..self }
     }
 
     /// Marks the refusal of a request to a route, before its handler has run.

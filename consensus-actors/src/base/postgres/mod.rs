@@ -4,7 +4,7 @@ mod mutant;
 
 use std::{error::Error as StdError, fmt::Write, time::Duration};
 
-use tokio_postgres::{Client, Transaction, error::SqlState, types::Type};
+use tokio_postgres::{Client, SimpleQueryMessage, Transaction, error::SqlState};
 
 pub use self::mutant::StandbyMutant;
 
@@ -67,14 +67,17 @@ impl Limits {
         transaction: &Transaction<'_>,
     ) -> Result<(), tokio_postgres::Error> {
         // Zero would mean no limit.
-        let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128).to_string();
-        let statement = "SELECT current_setting('default_transaction_read_only')::bool, \
-                         set_config('lock_timeout', $1, true), \
-                         set_config('idle_in_transaction_session_timeout', $2, true)";
-        let lock_timeout = millis(self.lock_timeout);
-        let idle = millis(self.idle);
-        let values = [(&lock_timeout as _, Type::TEXT), (&idle as _, Type::TEXT)];
-        let is_read_only = transaction.query_typed_one(statement, &values).await?.try_get(0)?;
+        let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128);
+        // A `SELECT` would take the transaction's snapshot, before the program could lock a table.
+        let statements = format!(
+            "SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {}; \
+             SHOW default_transaction_read_only",
+            millis(self.lock_timeout),
+            millis(self.idle),
+        );
+        let is_read_only = transaction.simple_query(&statements).await?.iter().any(
+            |message| matches!(message, SimpleQueryMessage::Row(row) if row.get(0) == Some("on")),
+        );
         if is_read_only {
             transaction.batch_execute(REFUSE_READ_ONLY_SERVER).await?;
         }
@@ -92,6 +95,29 @@ pub(crate) fn creating(ddl: &str) -> String {
 pub(crate) fn is_worth_repeating(error: &tokio_postgres::Error) -> bool {
     let conflicts = [SqlState::T_R_SERIALIZATION_FAILURE, SqlState::T_R_DEADLOCK_DETECTED];
     error.code().is_some_and(|code| conflicts.contains(code))
+}
+
+/// Returns whether another transaction was in the way, also by holding a lock for too long.
+pub(crate) fn is_conflict(error: &tokio_postgres::Error) -> bool {
+    is_worth_repeating(error) || error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
+}
+
+/// Returns whether a statement has failed because of the server's condition, and not of its data.
+pub(crate) fn is_about_server(error: &tokio_postgres::Error) -> bool {
+    // These classes are for lost connections, exhausted resources, and interventions of operators.
+    let is_of_server = |code: &SqlState| {
+        ["08", "53", "57"].iter().any(|class| code.code().starts_with(class))
+            || *code == SqlState::READ_ONLY_SQL_TRANSACTION
+    };
+    error.is_closed() || error.code().is_some_and(is_of_server)
+}
+
+/// Returns the error of the database among the causes of an error.
+pub(crate) fn database_error_in<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> Option<&'a tokio_postgres::Error> {
+    let mut causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.find_map(|cause| cause.downcast_ref())
 }
 
 /// Returns a name as it is written in a statement.

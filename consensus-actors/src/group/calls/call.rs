@@ -21,6 +21,7 @@ use consensus_core::{
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
+use super::{fence::Fence, step_keys};
 use crate::{
     base::{
         duration::IntoDuration,
@@ -291,6 +292,8 @@ impl<R, K> Call<R, K> {
         let mut ask = ask?;
         eventual.has_read_level = matches!(consistency, Some(ReadConsistency::At(_)));
         let after = consistency.and_then(|consistency| consistency.apply(&mut ask));
+        step_keys::add_key(&mut ask, &*sink);
+        let may_batch = may_batch && !matches!(ask, Ask::Keyed { .. });
         let (answer, answered) = oneshot::channel();
         let call = PendingCall {
             ask,
@@ -298,6 +301,7 @@ impl<R, K> Call<R, K> {
             eventual,
             may_batch,
             source: Source::current(),
+            fence: Fence::current(),
             age_ms: 0,
             deadline,
             answer: super::pending_call::Responder::new(answer),

@@ -3,6 +3,7 @@
 pub(crate) mod call;
 pub(crate) mod call_gate;
 pub(crate) mod encoding;
+pub(crate) mod fence;
 pub(crate) mod hangup;
 pub(crate) mod key_sink;
 pub(crate) mod node_request;
@@ -13,4 +14,5 @@ pub(crate) mod session;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulated;
 pub(crate) mod source;
+pub(crate) mod step_keys;
 pub(crate) mod task_gate;

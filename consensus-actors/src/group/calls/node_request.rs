@@ -16,6 +16,10 @@ use crate::{
 /// The framework's mark, and a tag that the core does not use.
 const PREFIX: [u8; 2] = [0xc1, 64];
 
+/// How many keys a [`NodeRequest::RoutesNear`] may name.
+pub(crate) const ROUTED_KEYS_MAX: usize = 1_024;
+
+/// `api/http/rule_tests.rs` says what the program's rule sees of each.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NodeRequest {
     /// Waits for the next events or the next answer of a stream, or for a notice of progress.
@@ -30,6 +34,9 @@ pub(crate) enum NodeRequest {
     FrameworkVersion,
     /// Runs a transaction whose idempotency key has a scope.
     ScopedTransaction { calls: Vec<RemoteCall>, key: Bytes, scope: Scope, timeout: Duration },
+    /// Does what `Routes` does, but only for the surroundings of some keys. It is for a caller that
+    /// may not learn the boundaries of regions, which are keys of other callers.
+    RoutesNear { region: Option<String>, keys: Vec<String> },
 }
 
 /// The state to which the idempotency key of a transaction belongs.

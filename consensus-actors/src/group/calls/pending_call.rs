@@ -6,6 +6,7 @@ use consensus_core::{CommitToken, GroupId, Outcome, client::Ask, internal::Permi
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
+    fence::Fence,
     open_calls::Channel,
     router::{Retry, Router},
     session::SessionCall,
@@ -33,6 +34,8 @@ pub(crate) struct PendingCall {
     /// Whether the command may share an entry of the log with others.
     pub(crate) may_batch: bool,
     pub(crate) source: Source,
+    /// The run of a singleton that makes the call.
+    pub(crate) fence: Option<Arc<Fence>>,
     /// For how long the call's transaction has run. The oldest one gets a lock first.
     pub(crate) age_ms: u32,
     pub(crate) parent: Parent,
@@ -79,6 +82,7 @@ impl PendingCall {
             eventual: EventualOptions::default(),
             may_batch: false,
             source: Source::current(),
+            fence: None,
             age_ms: 0,
             parent,
             deadline: None,

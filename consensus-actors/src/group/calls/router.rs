@@ -4,6 +4,7 @@
 //! owner and sends the call again. It never does so after a timeout, since sessions do not move.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
@@ -24,7 +25,8 @@ use tokio::{
 use super::{
     call::Call,
     encoding::operation,
-    node_request::NodeRequest,
+    fence::Fence,
+    node_request::{NodeRequest, ROUTED_KEYS_MAX},
     pending_call::{CallSink, HostedGroupInfo, PendingCall, RemoteGroup, Responder},
     source::Source,
 };
@@ -90,6 +92,8 @@ struct Table {
     sinks: SortedMap<String, Option<Sink>>,
     /// In a remote client that knows of a split: when it last asked for routes.
     renewed: Option<Instant>,
+    /// In a remote client: the keys of the calls that have failed since then.
+    misrouted: BTreeSet<String>,
 }
 
 /// What is needed to send a call again.
@@ -99,6 +103,7 @@ pub(crate) struct Retry {
     is_delete: bool,
     may_batch: bool,
     source: Source,
+    fence: Option<Arc<Fence>>,
     has_commit_token: bool,
     until: Instant,
     repeats: u32,
@@ -115,6 +120,8 @@ pub(crate) struct Part {
     router: Option<Arc<Router>>,
     pub(crate) layout: Layout,
     pub(crate) span: Span,
+    /// The first position that the caller has asked for. A widened span begins before it.
+    wanted: String,
     pub(crate) sink: Sink,
     /// If set, a read after this token has all that was committed before the present scan began.
     pub(crate) confirmed: Option<CommitToken>,
@@ -133,6 +140,7 @@ impl Router {
             routes: Arc::new(Routes::new(layout, root.name())),
             sinks: [(root.name().to_owned(), Some(Arc::clone(&root)))].into(),
             renewed: None,
+            misrouted: BTreeSet::new(),
         };
         // `me` lets methods that have only `&self` hand out the router, as each `Part` needs it.
         Arc::new_cyclic(|me| Self {
@@ -217,6 +225,7 @@ impl Router {
             parts.push(Part {
                 router: self.me.upgrade(),
                 layout: routes.layout,
+                wanted: span.start.clone(),
                 span,
                 sink,
                 confirmed: None,
@@ -267,8 +276,14 @@ impl Router {
     /// the one that has answered `Moved`, if any. If the request fails, the routes stay as they
     /// are.
     async fn learn_from_node(&self, region: Option<String>) {
-        let call = NodeRequest::Routes(region).call::<Routes>(Arc::clone(&self.root));
-        let answer = call.deadline(ASK_DEADLINE * 2).await;
+        let ask = |request: NodeRequest| {
+            request.call::<Routes>(Arc::clone(&self.root)).deadline(ASK_DEADLINE * 2)
+        };
+        let keys = self.take_keys_to_route();
+        let mut answer = ask(NodeRequest::Routes(region.clone())).await;
+        if answer.as_ref().is_err_and(|error| error.code() == Code::Forbidden) {
+            answer = ask(NodeRequest::RoutesNear { region, keys }).await;
+        }
         if let Ok(Routes { layout, owners }) = answer {
             Arc::make_mut(&mut lock(&self.table).routes).layout = layout;
             for (span, owner) in owners.parts() {
@@ -279,6 +294,22 @@ impl Router {
         // the root do not expire.
         let renewed = self.is_split().then(Instant::now);
         lock(&self.table).renewed = renewed;
+    }
+
+    /// Notes that a remote client needs the owner of a key.
+    fn note_misrouted(&self, key: &[u8]) {
+        let misrouted = &mut lock(&self.table).misrouted;
+        if self.root.remote().is_some() && misrouted.len() < ROUTED_KEYS_MAX {
+            misrouted.insert(String::from_utf8_lossy(key).into_owned());
+        }
+    }
+
+    /// Returns the keys whose owners are needed: those of failed calls, and one of each known span.
+    fn take_keys_to_route(&self) -> Vec<String> {
+        let Table { routes, misrouted, .. } = &mut *lock(&self.table);
+        let known = routes.owners.parts().filter(|(_, owner)| owner.epoch > 0);
+        let keys = std::mem::take(misrouted).into_iter().chain(known.map(|(span, _)| span.start));
+        keys.take(ROUTED_KEYS_MAX).collect()
     }
 
     /// Asks a region that has answered `Moved` where its keys have gone, and updates the routes. If
@@ -366,6 +397,7 @@ impl CallSink for Router {
             is_delete: call.eventual.is_delete,
             may_batch: call.may_batch,
             source: call.source,
+            fence: call.fence.clone(),
             has_commit_token: call.after.is_some(),
             until,
             repeats: 0,
@@ -428,6 +460,7 @@ impl Retry {
         let runtime = self.router.runtime.clone();
         spawn_on(&runtime, async move {
             if !has_new_owner {
+                with_key_of(operation(&self.ask), |key| self.router.note_misrouted(key));
                 let called_region = self.sink.as_ref().map(|sink| sink.name());
                 self.router.refresh(called_region, self.repeats).await;
             }
@@ -484,6 +517,7 @@ impl Retry {
             eventual: EventualOptions { is_delete: self.is_delete, ..Default::default() },
             may_batch: self.may_batch,
             source: self.source,
+            fence: self.fence.clone(),
             age_ms: 0,
             parent: Parent::default(),
             deadline: Some(time_left),
@@ -496,7 +530,7 @@ impl Retry {
 impl Part {
     /// Returns a span of a group that is called directly.
     pub(crate) fn of_group(sink: Sink, layout: Layout, span: Span) -> Self {
-        Self { router: None, layout, span, sink, confirmed: None }
+        Self { router: None, layout, wanted: span.start.clone(), span, sink, confirmed: None }
     }
 
     /// Divides a span of a group among the regions that own it, so that a scan or a stream can ask
@@ -565,6 +599,7 @@ impl Part {
         if !has_lost_keys {
             return Err(error);
         }
+        router.note_misrouted(self.wanted.as_bytes());
         router.refresh(Some(self.sink.name()), repeats).await;
         Ok(())
     }

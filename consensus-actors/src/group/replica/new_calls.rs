@@ -55,6 +55,9 @@ impl ReplicaHost {
             if call.source == Source::Caller && self.steers_run(&call.ask) {
                 call.source = Source::Step;
             }
+            if let Some(fence) = call.fence.take() {
+                fence.add_token(&mut call, self.context.group, self.server.rules().versions());
+            }
             let may_be_locked = self.server.may_be_locked(operation(&call.ask));
             match self.gate.try_admit(now, &mut call, timeout, may_be_locked) {
                 Ok(()) => self.start_call(now, call),

@@ -2,11 +2,11 @@
 
 use std::{
     ops::{Deref, DerefMut},
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
 use deadpool::managed::{self, Manager, Metrics, Object, PoolError, QueueMode};
+use futures_util::FutureExt;
 use tokio_postgres::Client;
 
 use super::Session;
@@ -17,6 +17,13 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// No server allows more connections.
 const CONNECTIONS_MAX: usize = 1 << 18;
+
+/// Undoes what a program can leave in a session. `DISCARD ALL` would also drop the statements that
+/// the driver has prepared for itself.
+///
+/// If this fails, the session stays in a failed transaction. So its next user gets an error.
+const RESET_SESSION: &str = "BEGIN; RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; \
+    UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; SELECT pg_advisory_unlock_all(); COMMIT";
 
 /// Opens the connections of a pool.
 pub(crate) trait Open: Send + Sync {
@@ -50,10 +57,7 @@ pub(crate) struct Pool<O: Open>(managed::Pool<Sessions<O>>);
 
 /// A connection in use. Unless it is [kept](Self::keep), dropping it cancels its statement, which
 /// would keep its locks, and closes it.
-pub(crate) struct Lease<O: Open> {
-    session: Option<Object<Sessions<O>>>,
-    is_kept: AtomicBool,
-}
+pub(crate) struct Lease<O: Open>(Option<Object<Sessions<O>>>);
 
 impl<O: Open> Pool<O> {
     pub(crate) fn new(opener: O, connections: usize) -> Self {
@@ -69,7 +73,7 @@ impl<O: Open> Pool<O> {
     /// Returns a connection that is open as far as it is known. Waits while all are in use.
     pub(crate) async fn connection(&self) -> Result<Lease<O>, O::Error> {
         match self.0.get().await {
-            Ok(session) => Ok(Lease { session: Some(session), is_kept: AtomicBool::new(false) }),
+            Ok(session) => Ok(Lease(Some(session))),
             Err(PoolError::Backend(error)) => Err(error),
             Err(_) => unreachable!("the pool has no timeouts or hooks, and is never closed"),
         }
@@ -91,10 +95,16 @@ impl<O: Open> Clone for Pool<O> {
 }
 
 impl<O: Open> Lease<O> {
-    /// Leaves the connection to the next user when this value is dropped, unless it is used again
-    /// before that. Its session must not be in a transaction.
-    pub(crate) fn keep(&self) {
-        self.is_kept.store(true, Relaxed);
+    /// Leaves the connection to the next user. Its session must not be in a transaction.
+    pub(crate) fn keep(mut self) {
+        drop(self.0.take());
+    }
+
+    /// Does the same with a connection on which the program has run statements of its own.
+    pub(crate) fn reset_and_keep(self) {
+        // The first poll queues the statements. They run before those of the next user.
+        self.batch_execute(RESET_SESSION).now_or_never();
+        self.keep();
     }
 }
 
@@ -102,23 +112,19 @@ impl<O: Open> Deref for Lease<O> {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        self.is_kept.store(false, Relaxed);
-        self.session.as_ref().expect("it is not given back yet")
+        self.0.as_ref().expect("it is not given back yet")
     }
 }
 
 impl<O: Open> DerefMut for Lease<O> {
     fn deref_mut(&mut self) -> &mut Client {
-        self.is_kept.store(false, Relaxed);
-        self.session.as_mut().expect("it is not given back yet")
+        self.0.as_mut().expect("it is not given back yet")
     }
 }
 
 impl<O: Open> Drop for Lease<O> {
     fn drop(&mut self) {
-        if !*self.is_kept.get_mut() {
-            // Taking it out of the pool closes it.
-            drop(self.session.take().map(Object::take));
-        }
+        // Taking it out of the pool closes it.
+        drop(self.0.take().map(Object::take));
     }
 }

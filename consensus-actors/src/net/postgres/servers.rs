@@ -56,7 +56,7 @@ impl Server {
     }
 
     /// Returns whether the options say that this server is on this machine. What a name resolves
-    /// to does not count, because whoever forges the server can forge that too.
+    /// to does not count, because an attacker could forge that too.
     pub(super) fn is_local(&self) -> bool {
         let Host::Tcp(name) = &self.host else { return true };
         let is_loopback = |address: IpAddr| address.is_loopback();

@@ -5,9 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use consensus_core::{client::Request, replica::GroupCommand};
+use consensus_core::{GroupId, client::Request, replica::GroupCommand};
 
-use super::request_roles;
+use super::{request_roles, security::Rule};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -24,22 +24,40 @@ use crate::{
 };
 
 impl Node {
-    /// Sets a rule for the commands and queries that arrive over HTTP or from
+    /// Adds a rule for the commands and queries that arrive over HTTP or from
     /// [`Client::connect`](crate::Client::connect), also within transactions, and for the
     /// requests about sagas and decisions. A call needs both the
     /// caller's [`Role`] and the consent of the rule, even an operator's call. Calls within this
     /// process are not checked. [`Access::is_within`] keeps a tenant to the keys with its prefix.
     ///
-    /// Set the rule before the groups are hosted. It must not block. A panic refuses the call.
+    /// With several rules, a call needs the consent of all. A rule must not block. Its panic refuses
+    /// the call.
     ///
     /// ```no_run
     /// # fn example(node: consensus_actors::Node) {
     /// node.authorize(|call| call.group != "payroll" || call.caller == Some("accounting"));
     /// # }
     /// ```
+    ///
+    /// # Panics
+    /// If the node hosts a group already. That would have served without the rule at each start.
+    #[track_caller]
     pub fn authorize(&self, rule: impl Fn(&Access<'_>) -> bool + Send + Sync + 'static) {
-        *lock(&self.shared.security.rule) = Some(Arc::new(rule));
+        assert!(
+            self.shared.groups.all().is_empty(),
+            "the node already serves a group without this rule; call `authorize` before hosting"
+        );
+        add_rule(&self.shared, Arc::new(rule));
     }
+}
+
+/// Lets calls need the consent of this rule too.
+pub(crate) fn add_rule(node: &Shared, rule: Rule) {
+    let mut all = lock(&node.security.rule);
+    *all = Some(match all.take() {
+        Some(earlier) => Arc::new(move |access| earlier(access) && rule(access)),
+        None => rule,
+    });
 }
 
 /// Returns the holder of a certificate. The cluster's own nodes are operators.
@@ -176,6 +194,7 @@ pub(in crate::node) fn authorize_request(
         false => request_roles::operations(
             request,
             group.kind.state.interface,
+            GroupId::named(&group.name),
             group.log.status.byzantine().is_some(),
         ),
     };

@@ -1,7 +1,7 @@
 //! Finds the operations in the request of a remote client.
 
 use consensus_core::{
-    Interface, Operation,
+    GroupId, Interface, Operation,
     client::Request,
     codec::Decode,
     effects::{EffectCommand, EffectQuery},
@@ -22,6 +22,7 @@ use crate::{
 pub(crate) fn operations(
     request: &Request,
     interface: Interface,
+    group: GroupId,
     is_signed: bool,
 ) -> Option<Vec<Intent<'static>>> {
     let (entries, queries) = match request {
@@ -41,7 +42,7 @@ pub(crate) fn operations(
                 let batch = Batch::in_command(&command);
                 let single = batch.is_none().then_some(&*command);
                 for command in batch.into_iter().flatten().chain(single) {
-                    let name = command_name(interface, command)?;
+                    let name = command_name(interface, group, command)?;
                     found.push(Intent::command(name, reach_of(command)));
                 }
             }
@@ -75,9 +76,11 @@ pub(in crate::node) fn reach_of(operation: &[u8]) -> Reach<'static> {
     Reach::of_key(with_key_of(operation, |key| String::from_utf8_lossy(key).into_owned()))
 }
 
-fn command_name(interface: Interface, command: &[u8]) -> Option<&'static str> {
+fn command_name(interface: Interface, group: GroupId, command: &[u8]) -> Option<&'static str> {
     match EffectCommand::in_request(command) {
-        Some(EffectCommand::Delete(_)) => Some("delete"),
+        // The group cannot check another group's token. A high one would lock the singleton out.
+        Some(EffectCommand::Fenced { group: issuer, .. }) if issuer != group => None,
+        Some(effect) if effect.deleted_key().is_some() => Some("delete"),
         Some(EffectCommand::Fenced { command, .. }) => find(interface.commands, &command),
         Some(_) | None => find(interface.commands, command),
     }
@@ -145,7 +148,7 @@ mod tests {
             let body = Body::Keyed { key: "k".into(), digest: 0, command };
             let mut entry = Envelope { at: WallTime(0), body }.encoded();
             entry[0] |= mark;
-            operations(&Request::Propose(entry.into()), interface, false).is_some()
+            operations(&Request::Propose(entry.into()), interface, GroupId(1), false).is_some()
         };
         let command = bytes::Bytes::from_static(b"\x81\xa3add\x80");
         assert!(is_operation(command.clone(), 0));
@@ -179,6 +182,7 @@ mod tests {
             operations(
                 &Request::Propose(Envelope { at: WallTime(0), body }.encoded().into()),
                 interface,
+                GroupId(1),
                 false,
             )
         };
@@ -191,6 +195,12 @@ mod tests {
             Some(vec![Intent::command("add", Reach::All); 2])
         );
         assert_eq!(find(&batch(b"\x81\xa4plus\x80")), None);
+        let fenced = |group| {
+            let command = b"\x81\xa3add\x80"[..].into();
+            EffectCommand::Fenced { group, name: "s".into(), token: 1, command }.to_request()
+        };
+        assert_eq!(find(&fenced(GroupId(1))), Some(vec![Intent::command("add", Reach::All)]));
+        assert_eq!(find(&fenced(GroupId(2))), None);
         assert_eq!(find(&GroupCommand::PassOver { index: Index(1) }.encoded()), None);
     }
 }

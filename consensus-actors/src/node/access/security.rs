@@ -30,7 +30,7 @@ use crate::{
 /// How often the warning about an expiring certificate is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(3_600);
 
-pub(in crate::node) type Rule = Arc<dyn Fn(&Access<'_>) -> bool + Send + Sync>;
+pub(crate) type Rule = Arc<dyn Fn(&Access<'_>) -> bool + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Security {

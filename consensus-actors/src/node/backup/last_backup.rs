@@ -100,7 +100,7 @@ pub(crate) fn status(node: &Shared) -> Option<BackupStatus> {
     let setting = node.settings.lock().find(&BACKUP_AGE_MAX);
     let age_max = match setting {
         Some(age_max) => age_max,
-        // Whoever has restored a cluster wants backups, and the earlier ones are of another history.
+        // A restore proves that backups are wanted. The earlier ones are of another history.
         None if stored.is_none() && node.identity.seed_id.restored_at().is_some() => {
             AGE_MAX_OF_FILES
         }

@@ -2,14 +2,10 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, NodeId, ReadLevel, StateMachine,
-    client::Ask,
+    Index, NodeId, ReadLevel, StateMachine,
     effects::{EffectCommand, EffectQuery, NAME_BYTES_MAX},
-    replica::GroupCommand,
 };
-use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -19,8 +15,9 @@ use crate::{
         simulation,
     },
     group::calls::{
-        call::{Call, Changes, ReadConsistency},
-        pending_call::{CallSink, HostedGroupInfo, PendingCall},
+        call::{Call, ReadConsistency},
+        fence::{Fence, FencingToken},
+        pending_call::{CallSink, HostedGroupInfo},
     },
     node::Node,
     replicated::{TypedClient, client::Client},
@@ -32,58 +29,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The pause before a task that has ended starts again.
 pub(crate) const RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// The token of one run of a singleton. Each run has a higher one than all runs before.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FencingToken {
-    group: GroupId,
-    name: String,
-    number: u64,
-}
-
-impl FencingToken {
-    /// Returns the number. Another system must refuse a write with a lower one than it has seen.
-    pub fn number(&self) -> u64 {
-        self.number
-    }
-
-    fn fence(&self, command: Bytes) -> Bytes {
-        let Self { group, name, number } = self.clone();
-        EffectCommand::Fenced { group, name, token: number, command }.to_request()
-    }
-}
-
-impl<R, K: Changes> Call<R, K> {
-    /// Applies the command only if no later run of the singleton has begun. Otherwise, and in any
-    /// other group than the singleton's, the call fails with [`Code::Fenced`].
-    pub fn fenced(self, token: &FencingToken) -> Call<R> {
-        self.wrapped(|command| token.fence(command))
-    }
-}
-
-/// The receiver of the calls of a singleton's client. It fences all commands.
-struct FencedSink {
-    group: Arc<dyn CallSink>,
-    token: FencingToken,
-}
-
-impl CallSink for FencedSink {
-    fn accept(self: Arc<Self>, mut call: PendingCall) {
-        // This leaves out a command that is fenced already, and the framework's own entries.
-        if let Ask::Command(command) | Ask::Keyed { command, .. } = &mut call.ask
-            && !GroupCommand::is_encoded_in(command)
-        {
-            *command = self.token.fence(command.clone());
-            call.may_batch = false;
-        }
-        Arc::clone(&self.group).accept(call);
-    }
-
-    fn group(&self) -> Option<&HostedGroupInfo> {
-        self.group.group()
-    }
-}
-
-type Task = Box<dyn Fn(FencingToken) -> LocalFuture<Result>>;
+type Task = Box<dyn Fn(Arc<Fence>) -> LocalFuture<Result>>;
 
 impl Node {
     /// Runs `task` while this node leads the group of `client`. Call it once on every node.
@@ -91,8 +37,8 @@ impl Node {
     /// The task is cancelled when the node stops leading. If it ends, fails or panics, it starts
     /// again after a second. The task has a thread of its own.
     ///
-    /// A paused node may still run its task when the next has begun. The group then refuses the
-    /// commands of the client that the task was given, with [`Code::Fenced`].
+    /// A paused node may still run its task when the next has begun. Its commands and transactions
+    /// then fail with [`Code::Fenced`].
     ///
     /// # Errors
     /// [`Code::Config`] unless `client` comes from [`Node::host`], under a protocol with a log.
@@ -106,14 +52,15 @@ impl Node {
         C: TypedClient<S> + From<Client<S>> + 'static,
     {
         let sink = C::untyped(client).sink();
-        let group = Arc::clone(&sink);
+        let client = C::untyped(client).clone();
         let erase = || -> Task {
             let task = Rc::new(task);
-            Box::new(move |token: FencingToken| {
+            Box::new(move |fence: Arc<Fence>| {
                 let task = Rc::clone(&task);
-                let fenced = FencedSink { group: Arc::clone(&group), token: token.clone() };
-                let client = C::from(Client::of_sink(Arc::new(fenced)));
-                Box::pin(async move { task(client, token).await })
+                let token = fence.token.clone();
+                // The client has the fence too, because the task may pass it to another task.
+                let client = C::from(client.with_sink(Arc::clone(&fence) as _));
+                Box::pin(fence.scope(async move { task(client, token).await }))
             })
         };
         self.start_singleton(sink, name, Box::new(erase))
@@ -176,7 +123,8 @@ impl Singleton {
             return Ok(());
         }
         let token = FencingToken { group: self.group.id, name: self.name.clone(), number };
-        let mut running = spawn_users(simulation::as_program("singleton", task(token)));
+        let fence = Arc::new(Fence { token, group: Arc::clone(&self.sink) });
+        let mut running = spawn_users(simulation::as_program("singleton", task(fence)));
         while self.leads() && !self.latest_token().await.is_ok_and(|latest| latest > Some(number)) {
             if let Ok(ended) = timeout(CHECK_EVERY, &mut running).await {
                 return ended.map_err(Error::application)?;

@@ -7,8 +7,10 @@ use consensus_core::{
     Outcome, ReadLevel,
     client::{Ask, Attempt, Response},
     replica::REPLY_BYTES_MAX,
+    spans::Routes,
 };
 
+use super::client_routes::RouteView;
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -125,9 +127,13 @@ async fn answer(
         }
         NodeRequest::FrameworkVersion => Ok(compact(&group.log.status.versions().framework)),
         NodeRequest::Routes(region) => {
-            let router = group.router.as_ref().ok_or_else(unknown)?;
-            router.refresh(region.as_deref(), 0).await;
-            Ok(compact(&*router.routes()))
+            let routes = present_routes(group, region).await?;
+            RouteView { node, caller, group }.check_all(&routes)?;
+            Ok(compact(&*routes))
+        }
+        NodeRequest::RoutesNear { region, keys } => {
+            let routes = present_routes(group, region).await?;
+            Ok(compact(&RouteView { node, caller, group }.near(&routes, &keys)))
         }
         NodeRequest::Transaction { calls, key, timeout } => {
             run_transaction(node, caller, group, calls, key, None, timeout).await
@@ -136,6 +142,13 @@ async fn answer(
             run_transaction(node, caller, group, calls, Some(key), Some(scope), timeout).await
         }
     }
+}
+
+/// Returns the routes of a root, after asking the region that has answered `Moved`.
+async fn present_routes(group: &Group, region: Option<String>) -> Result<Arc<Routes>> {
+    let router = group.router.as_ref().ok_or_else(unknown)?;
+    router.refresh(region.as_deref(), 0).await;
+    Ok(router.routes())
 }
 
 async fn run_transaction(

@@ -2,4 +2,5 @@
 
 mod client_admission;
 mod client_requests;
+mod client_routes;
 pub(crate) mod peer_answers;

@@ -24,8 +24,8 @@ impl Service<Participant> {
     ///
     /// `statements` runs in a transaction of the database, and may run again if another transaction
     /// was in the way. If it returns [`Abort`], panics or takes too long, all is rolled back, here
-    /// and in the groups. It must not end the transaction itself, and must change settings with
-    /// `SET LOCAL`. PostgreSQL refuses to prepare a transaction that has used temporary tables or
+    /// and in the groups. It must not end the transaction itself. Its session is reset afterwards.
+    /// PostgreSQL refuses to prepare a transaction that has used temporary tables or
     /// `NOTIFY`.
     pub fn transaction<T, F>(&self, statements: F) -> ServiceBranch<T>
     where
@@ -55,7 +55,7 @@ impl Participant {
         let result = catch_panic(statements(&mut transaction)).await.ok_or(Error::Panicked)?;
         let reply = result.and_then(|value| encode_outcome(&value).map_err(Abort::failed));
         let vote = self.conclude(transaction, outcomes, info, reply).await;
-        connection.keep();
+        connection.reset_and_keep();
         vote
     }
 
@@ -68,7 +68,7 @@ impl Participant {
         let result = transaction.batch_execute(statements).await.map_err(Abort::from);
         let reply = result.and_then(|()| encode_outcome(&()).map_err(Abort::failed));
         let vote = self.conclude(transaction, outcomes, info, reply).await;
-        connection.keep();
+        connection.reset_and_keep();
         vote
     }
 

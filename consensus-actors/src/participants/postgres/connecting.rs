@@ -8,7 +8,9 @@ use tokio_postgres::{
     tls::{MakeTlsConnect, TlsConnect},
 };
 
-use super::{Participant, Shared, TIME_LIMIT, error::Error, opener::Opener, outcomes};
+use super::{
+    Participant, Shared, TIME_LIMIT, error::Error, opener::Opener, outcomes, owner::Claimant,
+};
 use crate::{
     base::{
         error::{Code, Error as NodeError, Result as NodeResult},
@@ -45,12 +47,12 @@ impl Node {
     /// The node creates the table `transaction_outcome` if it does not exist.
     ///
     /// All nodes of the cluster must connect to the database under the same name and as the same
-    /// user, so that each can finish the transactions of a failed one. Clusters that share a
-    /// database must differ in their own names or in this one.
+    /// user, so that each can finish the transactions of a failed one. The database refuses a
+    /// second cluster that has the same name, and uses the same name here.
     ///
     /// # Errors
-    /// [`Code::Config`] if the connection string is invalid, or if the server allows no prepared
-    /// transactions. [`Code::GroupExists`] if the node has a participant of this name.
+    /// [`Code::Config`] if the connection string is invalid, if the server allows no prepared
+    /// transactions, or if it refuses this cluster. [`Code::GroupExists`] if the node has a participant of this name.
     /// [`Code::Application`] if the database cannot be reached, or refuses, unless you call
     /// [`Connecting::lazy`].
     pub fn postgres(&self, name: impl Into<String>, config: impl AsRef<str>) -> Connecting {
@@ -152,6 +154,7 @@ impl Connecting {
             dialer,
             arbiter: node.arbiter(),
             cluster: Arc::clone(&node.shared.cluster),
+            claimant: Arc::new(Claimant::new(node.shared.identity.clone())),
             participant: name.clone(),
             outcomes_kept: self.outcomes_kept,
             outcomes: Arc::default(),
@@ -163,7 +166,12 @@ impl Connecting {
                     .with_prefix(&format!("the database {name:?} cannot be used: "))
             };
             let opened = timeout(time_limit, endings.connection()).await;
-            opened.unwrap_or(Err(Error::Late(time_limit))).map_err(unusable)?.keep();
+            match opened.unwrap_or(Err(Error::Late(time_limit))) {
+                Ok(connection) => connection.keep(),
+                // The first node of a new cluster starts alone. It claims the database later.
+                Err(Error::NoMajority) => {}
+                Err(error) => return Err(unusable(error)),
+            }
         }
         let participant = Participant {
             shared: Arc::new(Shared {

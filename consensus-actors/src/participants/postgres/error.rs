@@ -8,7 +8,7 @@ use tokio_postgres::error::SqlState;
 use crate::{
     base::{
         error::{Code, Error as NodeError},
-        postgres::{full_message, is_worth_repeating},
+        postgres::{database_error_in, full_message, is_conflict},
     },
     saga,
 };
@@ -65,6 +65,12 @@ pub enum Error {
     /// The server answers, but its commits wait for a synchronous standby.
     #[error("the synchronous standby of the database confirms no commits; start it, or replace it")]
     Unreplicated,
+    /// Another cluster with the same names uses the database, or has left prepared branches there.
+    #[error("the database belongs to another cluster with the same name: {0}")]
+    OtherCluster(&'static str),
+    /// This node cannot tell yet whether the database belongs to its cluster.
+    #[error("this node has not met a majority of its cluster yet; start the other nodes")]
+    NoMajority,
 }
 
 impl Error {
@@ -93,8 +99,7 @@ impl Error {
     /// Returns whether another transaction was in the way. The server has then rolled back the
     /// branch.
     pub(super) fn is_conflict(&self) -> bool {
-        let Self::Database(error) = self else { return false };
-        is_worth_repeating(error) || error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
+        database_error_in(self).is_some_and(is_conflict)
     }
 }
 
@@ -107,7 +112,8 @@ impl From<tokio_postgres::Error> for Error {
 impl From<Error> for NodeError {
     fn from(error: Error) -> Self {
         let code = match error {
-            Error::Disabled => Code::Config,
+            Error::Disabled | Error::OtherCluster(_) => Code::Config,
+            Error::NoMajority => Code::Starting,
             Error::TooMany => Code::Busy,
             Error::RolledBack { .. } => Code::UnknownTransaction,
             Error::Late(_) | Error::Unreplicated => Code::Deadline,

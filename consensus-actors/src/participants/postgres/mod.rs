@@ -66,6 +66,7 @@ mod error;
 mod names;
 mod opener;
 mod outcomes;
+mod owner;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

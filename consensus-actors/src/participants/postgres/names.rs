@@ -29,6 +29,11 @@ impl Names {
         self.scope.cast_signed()
     }
 
+    /// Returns the number of the rows that say which cluster owns the participant.
+    pub(super) fn owner_number(self) -> i64 {
+        self.number().rotate_left(32)
+    }
+
     /// Returns the beginning of all names.
     pub(super) fn prefix(self) -> String {
         format!("{PREFIX}:{:016x}:", self.scope)

@@ -1,7 +1,6 @@
 //! Opens the connections of a participant.
 //!
-//! They belong to the node's runtime, so they work as long as the node does, whichever thread uses
-//! them.
+//! They belong to the node's runtime, so any thread can use them as long as the node runs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,6 +12,7 @@ use super::{
     error::Error,
     names::Names,
     outcomes::{Outcomes, create_table},
+    owner::Claimant,
 };
 use crate::net::postgres::{Dialer, Open, Session};
 
@@ -27,6 +27,7 @@ pub(super) struct Opener {
     pub(super) dialer: Arc<Dialer>,
     pub(super) arbiter: ArbiterHandle,
     pub(super) cluster: Arc<str>,
+    pub(super) claimant: Arc<Claimant>,
     pub(super) participant: String,
     pub(super) outcomes_kept: Duration,
     /// The first connection sets this, because it depends on the schema that has the table.
@@ -55,9 +56,11 @@ impl Open for Opener {
     type Error = Error;
 
     async fn open(&self) -> Result<Session, Error> {
-        let client = self.dialer.connect(Some(&self.arbiter)).await.map_err(Error::Unreachable)?;
+        let mut client =
+            self.dialer.connect(Some(&self.arbiter)).await.map_err(Error::Unreachable)?;
         client.batch_execute(DURABLE_SESSION).await?;
         let outcomes = self.outcomes.get_or_try_init(|| self.prepare_database(&client)).await?;
+        self.claimant.claim(&mut client, outcomes).await?;
         // Some managed servers do not tell their timeline.
         client.batch_execute(&outcomes.note_timeline()).await.ok();
         Ok(client)

@@ -99,6 +99,11 @@ impl Outcomes {
         }
     }
 
+    /// Returns the name of the table, as it is written in a statement.
+    pub(super) fn name(&self) -> &str {
+        &self.table
+    }
+
     /// Inserts the row of a branch into its transaction.
     pub(super) async fn insert(
         &self,

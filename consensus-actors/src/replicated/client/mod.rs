@@ -183,7 +183,12 @@ impl<S: StateMachine> Client<S> {
 
     /// Returns a client whose calls belong to a session.
     pub(crate) fn in_session(&self, past: &Arc<Past>) -> Self {
-        Self { sink: past.attach(self.sink()), ..self.clone() }
+        self.with_sink(past.attach(self.sink()))
+    }
+
+    /// Returns a client of the same replica whose calls go to `sink` first.
+    pub(crate) fn with_sink(&self, sink: Arc<dyn CallSink>) -> Self {
+        Self { sink, ..self.clone() }
     }
 
     /// Returns the receiver of calls.

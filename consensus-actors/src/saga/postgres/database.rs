@@ -3,7 +3,7 @@
 use std::{
     fmt,
     ops::{Deref, DerefMut},
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -12,7 +12,10 @@ use tokio_postgres::{Client, Config};
 
 use super::Error;
 use crate::{
-    base::error::{Code, Error as NodeError, Result as NodeResult},
+    base::{
+        error::{Code, Error as NodeError, Result as NodeResult},
+        sync::lock,
+    },
     net::postgres::{Dialer, Lease, Open, Options, Pool, Session},
 };
 
@@ -43,15 +46,26 @@ impl Open for Opener {
 /// A connection to a database, which dereferences to a client of [`tokio_postgres`].
 ///
 /// If its last use was a call of a [`Barrier`](super::Barrier) that returned `Ok`, dropping it
-/// returns it to its pool. Otherwise that cancels its statement and closes its socket.
+/// resets its session and returns it to its pool. Otherwise that cancels its statement and closes its socket.
 ///
 /// If the server stops waiting for its synchronous standby during a commit, the connection closes,
 /// so that the commit returns an error. Other clients hide that, which is why a barrier takes none.
 pub struct Connection {
-    lease: Lease<Opener>,
+    /// `None` only while this is dropped.
+    lease: Option<Lease<Opener>>,
     pool: Pool<Opener>,
-    /// Whether a call of a barrier has begun, and has not succeeded.
-    is_in_step: bool,
+    health: Mutex<Health>,
+}
+
+/// What the last use of a connection says about it.
+#[derive(Clone, Copy)]
+enum Health {
+    /// A call of a barrier has succeeded, so the session is in no transaction.
+    Idle,
+    /// The program may have left a statement or a transaction open.
+    Unknown,
+    /// The server has not answered a barrier, or is no longer the primary.
+    ServerInDoubt,
 }
 
 impl Database {
@@ -99,30 +113,35 @@ impl Database {
             return Err(Error::Unreachable(reason.to_owned()));
         };
         let lease = lease.map_err(Error::Unreachable)?;
-        Ok(Connection { lease, pool: self.0.clone(), is_in_step: false })
+        Ok(Connection { lease: Some(lease), pool: self.0.clone(), health: Health::Unknown.into() })
     }
 }
 
 impl Connection {
-    /// Notes that a call of a barrier begins.
+    /// Notes that a call of a barrier begins. If it is dropped, the server may hang.
     pub(super) fn begin_step(&mut self) -> &mut Client {
-        self.is_in_step = true;
-        &mut self.lease
+        *lock(&self.health) = Health::ServerInDoubt;
+        self.lease.as_mut().expect("it is not dropped")
     }
 
-    /// Notes that it has succeeded, so that the session is healthy and in no transaction.
-    pub(super) fn end_step(&mut self) {
-        self.is_in_step = false;
-        self.lease.keep();
+    /// Notes how that call has ended.
+    pub(super) fn end_step(&mut self, error: Option<&Error>) {
+        *lock(&self.health) = match error {
+            None => Health::Idle,
+            Some(error) if error.blames_server() => Health::ServerInDoubt,
+            Some(_) => Health::Unknown,
+        };
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // If the server hangs or is no longer the primary, each idle connection would cost the
-        // step another attempt.
-        if self.is_in_step {
-            self.pool.close_idle_connections();
+        let Some(lease) = self.lease.take() else { return };
+        match *lock(&self.health) {
+            Health::Idle => lease.reset_and_keep(),
+            Health::Unknown => {}
+            // Each idle connection to that server would cost the step another attempt.
+            Health::ServerInDoubt => self.pool.close_idle_connections(),
         }
     }
 }
@@ -131,13 +150,15 @@ impl Deref for Connection {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        &self.lease
+        *lock(&self.health) = Health::Unknown;
+        self.lease.as_ref().expect("it is not dropped")
     }
 }
 
 impl DerefMut for Connection {
     fn deref_mut(&mut self) -> &mut Client {
-        &mut self.lease
+        *lock(&self.health) = Health::Unknown;
+        self.lease.as_mut().expect("it is not dropped")
     }
 }
 

@@ -1,12 +1,14 @@
 //! The errors of the barrier.
 
-use std::{error::Error as StdError, time::Duration};
+use std::{any::Any, error::Error as StdError, time::Duration};
 
 use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use tokio_postgres::error::SqlState;
 
 use super::super::{Guarded, PAYLOAD_BYTES_MAX, StepOutcome, Undo};
-use crate::base::postgres::{full_message, is_worth_repeating};
+use crate::base::postgres::{
+    database_error_in, full_message, is_about_server, is_conflict, is_worth_repeating,
+};
 
 /// Why a step was neither carried out nor refused. The outcome is unknown: the step is requested
 /// again, and the barrier then finds whatever was committed.
@@ -57,17 +59,12 @@ pub enum Error {
 impl Error {
     /// Returns whether the server has rolled the step back in favour of a concurrent transaction.
     pub(super) fn is_conflict(&self) -> bool {
-        match self {
-            Self::Database(error) | Self::Commit(error) => is_worth_repeating(error),
-            // `map_err(Abort::failed)` takes any error.
-            Self::Effect(error) => error.downcast_ref().is_some_and(is_worth_repeating),
-            Self::Busy(_)
-            | Self::NoTables(_)
-            | Self::Unencodable(_)
-            | Self::TooLarge(_)
-            | Self::Odd(_)
-            | Self::Unreachable(_) => false,
-        }
+        database_error_in(self).is_some_and(is_worth_repeating)
+    }
+
+    /// Returns whether the server is gone or takes no writes.
+    pub(super) fn blames_server(&self) -> bool {
+        database_error_in(self).is_some_and(is_about_server)
     }
 
     /// Converts an error of one of the barrier's own statements.
@@ -132,8 +129,16 @@ pub enum Abort {
 
 impl Abort {
     /// Refuses for good: `return Err(Abort::rejected("none left"))`.
-    pub fn rejected(cause: impl ToString) -> Self {
-        Self::Rejected(cause.to_string())
+    ///
+    /// If `cause` is an error of the database that may pass, such as a conflict, only this attempt
+    /// is aborted.
+    pub fn rejected(cause: impl ToString + 'static) -> Self {
+        let text = cause.to_string();
+        let cause: Box<dyn Any> = Box::new(cause);
+        match cause.downcast::<tokio_postgres::Error>() {
+            Ok(error) if is_conflict(&error) || is_about_server(&error) => Self::from(*error),
+            Ok(_) | Err(_) => Self::Rejected(text),
+        }
     }
 
     /// Aborts this attempt: `rate().await.map_err(Abort::failed)?`.

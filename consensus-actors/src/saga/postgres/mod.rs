@@ -100,6 +100,22 @@ const CLEANUP_TIMEOUT_DIVISOR: u32 = 20;
 const AFTER_CONFLICT: Retry =
     Retry { attempts_max: None, base: Duration::from_millis(2), cap: Duration::from_millis(100) };
 
+/// Protects the row of a step from the effect's own statements.
+///
+/// A `COMMIT` of the effect would keep its changes without that row. It must first read the cursor,
+/// which fails with the text. The settings are saved because the effect may change them.
+const BEFORE_EFFECT: &str = "\
+    DECLARE saga_no_commit CURSOR WITH HOLD FOR \
+        SELECT ('leave out COMMIT: the barrier commits' || left(random()::text, 0))::int; \
+    SELECT set_config('consensus.search_path', current_setting('search_path'), true), \
+        set_config('consensus.role', current_setting('role'), true)";
+
+/// Undoes [`BEFORE_EFFECT`]. Deferred triggers run first, with the settings of the effect.
+const AFTER_EFFECT: &str = "\
+    SET CONSTRAINTS ALL IMMEDIATE; CLOSE saga_no_commit; \
+    SELECT set_config('search_path', current_setting('consensus.search_path'), true), \
+        set_config('role', current_setting('consensus.role'), true)";
+
 /// The memory of a participant, in two tables of its database: `saga_barrier` has a row for each
 /// step, and `saga_epoch` a row for each coordinator.
 ///
@@ -193,7 +209,8 @@ impl Barrier {
     /// The changes that `effect` makes in the transaction are committed together with its result.
     /// If `effect` returns [`Abort`], panics or is dropped, its changes are rolled back. With
     /// [`Abort::Rejected`], only the refusal is committed. After a conflict with another
-    /// transaction, a clone of `effect` runs. The connection must not be in a transaction.
+    /// transaction, a clone of `effect` runs. The connection must not be in a transaction, and a
+    /// `COMMIT` in `effect` fails.
     ///
     /// # Errors
     /// [`Error`] if the outcome is unknown. The step has to be requested again.
@@ -252,18 +269,18 @@ impl Barrier {
         let began = Instant::now();
         let client = connection.begin_step();
         let mut conflicts = 0;
-        let reply = loop {
+        let result = loop {
             match self.try_once(client, of, effect.clone()).await {
                 Err(error) if error.is_conflict() && began.elapsed() < self.limits.lock_timeout => {
                     conflicts += 1;
                     let drawn = getrandom::u64().unwrap_or_default();
                     sleep(AFTER_CONFLICT.pause(conflicts, drawn)).await;
                 }
-                result => break result?,
+                result => break result,
             }
         };
-        connection.end_step();
-        Ok(reply)
+        connection.end_step(result.as_ref().err());
+        result
     }
 
     async fn try_once<T, F>(
@@ -274,7 +291,7 @@ impl Barrier {
     ) -> Result<Guarded<T>, Error>
     where
         T: Serialize + DeserializeOwned,
-        F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort> + Clone,
+        F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort>,
     {
         let mut transaction = self.begin(client, self.isolation_level, self.limits).await?;
         let mut heard = self.read_epoch(&transaction, of).await?;
@@ -287,8 +304,13 @@ impl Barrier {
             heard = self.read_epoch(&transaction, of).await?;
         }
         let heard = heard.ok_or_else(|| Error::Odd("the row of an epoch is missing".to_owned()))?;
-        let row = self.tables.lock_step(&transaction, of).await;
+        let (row, shielded) = tokio::join!(
+            biased;
+            self.tables.lock_step(&transaction, of),
+            transaction.batch_execute(BEFORE_EFFECT),
+        );
         let row = row.map_err(|error| self.to_error(error))?;
+        shielded.map_err(Error::Database)?;
         let mut memory = self.load_barrier(of, core::Recalled { heard, row });
         let output = match memory.admit(of) {
             Admission::Run(output) => output,
@@ -387,6 +409,7 @@ impl Barrier {
         memory: &core::Barrier,
         of: Request,
     ) -> Result<(), Error> {
+        transaction.batch_execute(AFTER_EFFECT).await.map_err(Error::Database)?;
         if let Some(row) = memory.row(of) {
             let noted = self.tables.update_step(&transaction, of, row).await;
             noted.map_err(|error| self.to_error(error))?;

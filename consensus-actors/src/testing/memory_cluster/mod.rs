@@ -239,7 +239,8 @@ fn run(
                 limits: Limits::REAL,
                 cluster: settings.cluster.as_str().into(),
                 node,
-                incarnation: u128::from(node.number()),
+                // They have no peer tables, so a database knows them as one cluster only by this.
+                incarnation: 1,
                 address: None,
                 peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
                 failure_detector,

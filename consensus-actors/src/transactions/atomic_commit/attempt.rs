@@ -22,8 +22,10 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
+    group::calls::fence::Fence,
     transactions::{
         attempt::Answered,
+        attempt::SERVICE_COMMIT_WAIT,
         branch::{PlannedCall, Prepare},
         participant::{BranchInfo, Participant},
         peer_requests::{Location, PeerRequests},
@@ -57,7 +59,8 @@ pub(crate) async fn commit(
     services: Arc<TransactionServices>,
     protocol: CommitProtocol,
     calls: Vec<PlannedCall>,
-    time: Duration,
+    fence: Option<Arc<Fence>>,
+    deadline: Instant,
 ) -> Result<Vec<Bytes>> {
     let mut branches: Vec<Branch> = Vec::with_capacity(calls.len());
     for call in calls {
@@ -71,7 +74,6 @@ pub(crate) async fn commit(
         }
         branches.push(Branch { name, service, prepare });
     }
-    let deadline = Instant::now() + time;
     let mut is_ordered = false;
     while Instant::now() < deadline {
         let (home, host) = await_acceptors(&services, protocol, deadline).await?;
@@ -81,6 +83,7 @@ pub(crate) async fn commit(
             id: services.draw_id()?,
             protocol,
             home,
+            fence: fence.as_deref(),
             deadline,
         };
         if let Some(replies) = attempt.run(&branches, is_ordered).await? {
@@ -124,6 +127,7 @@ struct Attempt<'a> {
     id: TransactionId,
     protocol: CommitProtocol,
     home: GroupId,
+    fence: Option<&'a Fence>,
     deadline: Instant,
 }
 
@@ -269,10 +273,19 @@ impl Attempt<'_> {
             let message = "a transaction needs a call";
             return Err(Error::new(Code::InvalidArgument, message));
         };
+        if let Some(fence) = self.fence {
+            fence.check(self.time_left()).await?;
+        }
         let (answer, answered) = oneshot::channel();
-        self.host.do_send(Begin { id: self.id, transaction, answer });
+        let (carried_out, was_carried_out) = oneshot::channel();
+        self.host.do_send(Begin { id: self.id, transaction, answer, carried_out });
         match timeout(self.time_left(), answered).await {
-            Ok(Ok(Some(decision))) => Ok(decision),
+            Ok(Ok(Some(Decision::Abort))) => Ok(Decision::Abort),
+            Ok(Ok(Some(Decision::Commit))) => {
+                // Until its branch has ended, a database would show the old rows to the caller.
+                timeout(self.time_left().min(SERVICE_COMMIT_WAIT), was_carried_out).await.ok();
+                Ok(Decision::Commit)
+            }
             Ok(Ok(None)) => {
                 let message = "the node has too many unfinished transactions; call again later";
                 Err(Error::new(Code::Busy, message))

@@ -40,6 +40,8 @@ pub(crate) struct BranchHost {
     found_in_doubt: VecDeque<TransactionId>,
     /// The callers that wait for an answer of the roles.
     waiting: BTreeMap<Ticket, oneshot::Sender<Option<Decision>>>,
+    /// The callers that wait until this node has ended its branches.
+    awaiting_end: BTreeMap<TransactionId, oneshot::Sender<()>>,
     last_ticket: u64,
 }
 
@@ -58,6 +60,8 @@ pub(crate) struct Begin {
     pub(crate) id: TransactionId,
     pub(crate) transaction: Transaction,
     pub(crate) answer: oneshot::Sender<Option<Decision>>,
+    /// It is dropped when this node has ended its branches, if it has any.
+    pub(crate) carried_out: oneshot::Sender<()>,
 }
 
 /// Asks for the decision about a branch in doubt. Answered with `None` if there is none yet.
@@ -98,6 +102,7 @@ impl BranchHost {
             prepared: BTreeMap::new(),
             found_in_doubt: VecDeque::new(),
             waiting: BTreeMap::new(),
+            awaiting_end: BTreeMap::new(),
             last_ticket: 0,
         }
     }
@@ -138,10 +143,12 @@ impl BranchHost {
         };
         let roles = Arc::clone(&self.roles);
         let services = Weak::clone(&self.services);
+        let caller = self.awaiting_end.remove(&id);
         let carry_out = async move {
             for name in service_names {
                 end_branch(&services, &name, id, decision).await;
             }
+            drop(caller);
             // Only now may the roles forget the decision.
             roles.request(HostControl::CarriedOut { id });
         };
@@ -171,13 +178,18 @@ impl Handler<Forget> for BranchHost {
 
     fn handle(&mut self, Forget(id): Forget, _: &mut Self::Context) {
         self.prepared.remove(&id);
+        self.awaiting_end.remove(&id);
     }
 }
 
 impl Handler<Begin> for BranchHost {
     type Result = ();
 
-    fn handle(&mut self, Begin { id, transaction, answer }: Begin, _: &mut Self::Context) {
+    fn handle(&mut self, begin: Begin, _: &mut Self::Context) {
+        let Begin { id, transaction, answer, carried_out } = begin;
+        if self.prepared.contains_key(&id) {
+            self.awaiting_end.insert(id, carried_out);
+        }
         let ticket = self.add_waiter(answer);
         self.roles.request(HostControl::Begin { id, ticket, transaction });
     }

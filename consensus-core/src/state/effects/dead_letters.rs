@@ -1,7 +1,7 @@
 //! The messages that a group has refused, and the timers whose commands have failed.
 //!
-//! No message is ever dropped: a full table stops the deliveries instead. A timer cannot wait like
-//! that, so only its latest failure is kept, and the oldest of these letters make room.
+//! Nothing is ever dropped. A full table stops the deliveries of messages, and a timer that finds no
+//! room fires again later. Only the latest failure of each timer is kept.
 
 use std::{collections::BTreeMap, ops::Deref};
 
@@ -42,16 +42,18 @@ impl DeadLetters {
             || self.all.bytes() - self.of_timers.bytes() >= DEAD_LETTERS_LIMIT.bytes
     }
 
+    /// Returns whether there is room for this letter of a timer.
+    pub(crate) fn has_room_for(&self, letter: &Item) -> bool {
+        let replaces_earlier =
+            timer_of(letter).is_some_and(|timer| self.revision_by_timer.contains_key(&timer));
+        replaces_earlier || !TIMER_LETTERS_LIMIT.is_reached_by(&self.of_timers)
+    }
+
     /// Adds a letter whose revision is above all others.
     pub(crate) fn push(&mut self, letter: Item) {
         if let Some(timer) = timer_of(&letter) {
             if let Some(&earlier) = self.revision_by_timer.get(&timer) {
                 self.remove_revision(earlier);
-            }
-            while TIMER_LETTERS_LIMIT.is_reached_by(&self.of_timers)
-                && let Some(oldest) = self.of_timers.first()
-            {
-                self.remove_revision(oldest.revision());
             }
             self.revision_by_timer.insert(timer, letter.revision());
             self.of_timers.push(letter.clone());
@@ -98,7 +100,9 @@ mod tests {
         let mut fail = |letters: &mut DeadLetters, key: usize| {
             let timer = Item::new(Kind::Timer, WallTime(0), key.to_string().as_bytes(), b"t", b"");
             let letter = letter_of_timer(&timer, WallTime(0), b"no", b"");
-            letters.push(letter.with_revision(revisions.next().unwrap()));
+            if letters.has_room_for(&letter) {
+                letters.push(letter.with_revision(revisions.next().unwrap()));
+            }
         };
         fail(&mut letters, 0);
         fail(&mut letters, 0);
@@ -106,6 +110,8 @@ mod tests {
 
         (1..=TIMER_LETTERS_LIMIT.items).for_each(|key| fail(&mut letters, key));
         assert_eq!(letters.len(), TIMER_LETTERS_LIMIT.items + 1);
+        assert_eq!(Vec::from_iter(letters.iter().take(2).map(Item::revision)), [1, 3]);
+        fail(&mut letters, 0);
         assert_eq!(Vec::from_iter(letters.iter().take(2).map(Item::revision)), [1, 4]);
         assert!(!letters.refuses_messages());
     }

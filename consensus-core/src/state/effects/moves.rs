@@ -54,6 +54,9 @@ pub(crate) struct Remainder {
     delivered: BTreeMap<String, u64>,
     numbers: SpanNumbers,
     is_suspended: bool,
+    /// The fencing tokens that the source has seen. A family has no singletons of its own.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    tokens: BTreeMap<String, u64>,
 }
 
 /// The events and messages of a span that the group does not own yet.
@@ -199,8 +202,12 @@ impl Tables {
         let left = [&self.outbox, &self.dead_letters].map(|list| {
             list.iter().filter(|message| is_in(message, layout, span)).map(Item::revision).collect()
         });
-        let mut remainder =
-            Remainder { left, is_suspended: self.is_suspended(), ..Remainder::default() };
+        let mut remainder = Remainder {
+            left,
+            is_suspended: self.is_suspended(),
+            tokens: self.numbers.tokens.clone(),
+            ..Remainder::default()
+        };
         // With these, the target skips incoming messages that this group has already applied.
         if keeps_marks {
             remainder.delivered = self.numbers.delivered.clone();
@@ -251,13 +258,17 @@ impl Tables {
         previous_span: Option<&Span>,
         Staged { items, remainder }: Staged,
     ) {
-        let Remainder { left: [messages_left, letters_left], delivered, numbers, is_suspended } =
-            remainder;
+        let Remainder { left, delivered, numbers, is_suspended, tokens } = remainder;
+        let [messages_left, letters_left] = left;
         self.adopt_items(items, &messages_left, &letters_left);
         // A message that the source has applied must not be applied here again.
         for (sender, upto) in delivered {
             let known = self.numbers.delivered.entry(sender).or_default();
             *known = upto.max(*known);
+        }
+        for (singleton, token) in tokens {
+            let highest = self.numbers.tokens.entry(singleton).or_default();
+            *highest = token.max(*highest);
         }
         self.adopt_marks(span, numbers.marks);
         let bounds =

@@ -38,7 +38,8 @@ pub enum EffectCommand {
     /// Draws a new fencing token for the singleton of this name. That is the reply; 0 while the
     /// group is suspended.
     Claim(String),
-    /// Applies a command if the token is the singleton's latest. The reply is the command's.
+    /// Applies a command or a deletion, unless the group knows a later token of the singleton. The
+    /// reply is the command's.
     Fenced {
         /// The singleton's group.
         group: GroupId,
@@ -82,9 +83,29 @@ impl EffectCommand {
     pub(crate) const TAG: u8 = 8;
 
     /// Returns the deletion of the state whose key `operation` begins with, or of the only state.
+    /// It is fenced if `operation` is.
     pub fn deletion(operation: &[u8]) -> Self {
+        if let Some(Self::Fenced { group, name, token, command }) = Self::in_request(operation) {
+            let command = Self::deletion(&command).to_request();
+            return Self::Fenced { group, name, token, command };
+        }
         let (key, _) = split_key(operation).unwrap_or_default();
         Self::Delete(String::from_utf8_lossy(key).into_owned())
+    }
+
+    /// Returns the key of the state that this deletes, with or without a fence.
+    pub fn deleted_key(&self) -> Option<String> {
+        if let Self::Delete(key) = self {
+            return Some(key.clone());
+        }
+        let Self::Fenced { command, .. } = self else { return None };
+        let Some(Self::Delete(key)) = Self::in_request(command) else { return None };
+        Some(key)
+    }
+
+    /// Returns the key of the state that an encoded command deletes.
+    pub(crate) fn key_deleted_by(command: &[u8]) -> Option<String> {
+        Self::in_request(command)?.deleted_key()
     }
 
     /// Returns the command as a client sends it.
@@ -102,7 +123,9 @@ impl EffectCommand {
         if let Self::Deliver { messages, .. } | Self::DeliverWithin { messages, .. } = self {
             return messages.iter().map(Item::value).collect();
         }
-        if let Self::Fenced { command, .. } | Self::Complete { command, .. } = self {
+        if let Self::Fenced { command, .. } | Self::Complete { command, .. } = self
+            && self.deleted_key().is_none()
+        {
             vec![command]
         } else {
             Vec::new()

@@ -58,7 +58,7 @@ pub(crate) struct Numbers {
     pub(crate) is_suspended: bool,
     /// The last revision that was delivered here, by [sender](Tables::sender).
     pub(super) delivered: BTreeMap<String, u64>,
-    /// The latest token of each singleton.
+    /// The latest token of each singleton, also [of other groups](Tables::admit_token).
     pub(crate) tokens: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
     pub(super) spans: SpanNumbers,
@@ -139,6 +139,15 @@ impl Tables {
     /// Returns the revision up to which all messages of a sender were applied.
     pub(crate) fn delivered(&mut self, sender: &str) -> &mut u64 {
         self.numbers.delivered.entry(sender.to_owned()).or_default()
+    }
+
+    /// Notes a token of another group's singleton. Returns false if a later one is known.
+    pub(crate) fn admit_token(&mut self, group: GroupId, singleton: &str, token: u64) -> bool {
+        // The control character keeps it apart from the names of this group's own singletons.
+        let name = format!("\0{:x} {singleton}", group.0);
+        let highest = self.numbers.tokens.entry(name).or_default();
+        *highest = token.max(*highest);
+        *highest == token
     }
 
     /// Gives each effect of a finished command the next revision, and applies it to its table. It

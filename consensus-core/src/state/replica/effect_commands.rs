@@ -36,6 +36,9 @@ const REFUSAL_BYTES_MAX: usize = 4 << 10;
 /// The pause before a timer fires again whose command needs a later version of the group.
 const TIMER_RETRY: Duration = Duration::from_secs(1);
 
+/// The pause before a timer fires again whose failure has found no room among the dead letters.
+const FAILED_TIMER_RETRY: Duration = Duration::from_secs(60);
+
 /// Checks.
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the timers, events and messages.
@@ -129,7 +132,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Delete(key) => return self.check_state_keys(&with_key(key, &[])),
             EffectCommand::Claim(name) if name.len() > NAME_BYTES_MAX => "the name is too long",
             // A fenced command comes from a caller, so it gets all checks of a caller's command.
-            EffectCommand::Fenced { command, .. } => return self.check_limits(command),
+            EffectCommand::Fenced { command: inner, .. } => match command.deleted_key() {
+                None => return self.check_limits(inner),
+                Some(key) if self.versions.fences_everything() => {
+                    return self.check_effect_command(&EffectCommand::Delete(key));
+                }
+                Some(_) => "not all members of the group know fenced deletions yet",
+            },
             // Messages may run internal commands, but none that is too new for the group's version.
             _ => {
                 return command
@@ -169,10 +178,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the part of the state that an entry needs first. The leader holds the entry back
     /// while a transaction has locked that part. `None` means that the entry waits for no lock.
     pub(crate) fn parts_awaited_by(&self, command: &EffectCommand) -> Option<Parts> {
+        if let Some(key) = command.deleted_key() {
+            return Some(self.parts_of(key.as_bytes()));
+        }
         Some(match command {
-            EffectCommand::Fire { behind: Some(key) } | EffectCommand::Delete(key) => {
-                self.parts_of(key.as_bytes())
-            }
+            EffectCommand::Fire { behind: Some(key) } => self.parts_of(key.as_bytes()),
             EffectCommand::RetryLetter(revision) => {
                 self.parts_of_operation(self.effects.dead_letters.find(*revision)?.value())
             }
@@ -267,12 +277,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 token
             }
             EffectCommand::Fenced { group, name, token, command } => {
-                let is_latest =
-                    group == self.group && self.effects.numbers.tokens.get(&name) == Some(&token);
-                if !is_latest && !self.bugs.has(Mutant::OldTokenAccepted) {
-                    return Err(Rejection::Fenced);
-                }
-                return self.execute_encoded(&command, Cause::Call);
+                return self.execute_fenced(group, &name, token, &command);
             }
             EffectCommand::Delete(key) => return self.delete(key),
             EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
@@ -286,6 +291,23 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
         };
         Ok(to_compact(&number))
+    }
+
+    /// Applies a command of the singleton `name` of `group`, unless a later run has begun. Only that
+    /// group knows this at once. Another one learns it from the first command of the later run.
+    fn execute_fenced(&mut self, group: GroupId, name: &str, token: u64, command: &[u8]) -> Reply {
+        let is_latest = if group == self.group {
+            self.effects.numbers.tokens.get(name) == Some(&token)
+        } else {
+            self.versions.fences_everything() && self.effects.admit_token(group, name, token)
+        };
+        if !is_latest && !self.bugs.has(Mutant::OldTokenAccepted) {
+            return Err(Rejection::Fenced);
+        }
+        match EffectCommand::key_deleted_by(command) {
+            Some(key) if self.versions.fences_everything() => self.delete(key),
+            Some(_) | None => self.execute_encoded(command, Cause::Call),
+        }
     }
 
     /// Removes messages that their recipients have received from the outbox, so that they are not
@@ -375,9 +397,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     }
                     reply if self.undoes_failures() => {
                         if let Some(refusal) = refusal_in(reply) {
-                            self.store_letter(letter_of_timer(
-                                &timer, self.now, &refusal, &command,
-                            ));
+                            self.keep_failed_timer(timer, &refusal, &command);
                         }
                     }
                     Err(Rejection::Panicked) => {
@@ -388,6 +408,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
         }
         fired
+    }
+
+    /// Stores a timer whose command has failed as a dead letter. Without room for that, the timer
+    /// fires again, as one that repeats does anyway.
+    fn keep_failed_timer(&mut self, timer: Item, refusal: &[u8], command: &[u8]) {
+        let letter = letter_of_timer(&timer, self.now, refusal, command);
+        if self.effects.dead_letters.has_room_for(&letter) {
+            self.store_letter(letter);
+        } else if timer.period().is_none() {
+            self.effects.timers.set(&timer.with_time(self.now + FAILED_TIMER_RETRY));
+        }
     }
 
     /// Applies the messages of the group `from` in order, and skips those that were applied before.

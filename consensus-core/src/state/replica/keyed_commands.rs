@@ -51,10 +51,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Reply {
         self.expire_keys();
         // A repeat may have a later token. A deletion counts as a command to its state.
-        let inner = match EffectCommand::in_request(command) {
-            Some(EffectCommand::Fenced { command, .. }) => Some(command.to_vec()),
-            Some(EffectCommand::Delete(state)) => Some(with_key(&state, &[])),
-            Some(_) | None => None,
+        let effect = EffectCommand::in_request(command);
+        let inner = match (effect.as_ref().and_then(EffectCommand::deleted_key), effect) {
+            (Some(state), _) => Some(with_key(&state, &[])),
+            (None, Some(EffectCommand::Fenced { command, .. })) => Some(command.to_vec()),
+            (None, Some(_) | None) => None,
         };
         let (command, digest) = match inner.as_deref() {
             Some(inner) => (inner, twox_hash::XxHash3_128::oneshot(inner)),

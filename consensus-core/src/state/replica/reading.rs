@@ -154,7 +154,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             return Ok(());
         }
-        if let Some(EffectCommand::Delete(key)) = EffectCommand::in_request(request) {
+        if let Some(key) = EffectCommand::key_deleted_by(request) {
             return check(&with_key(&key, &[]));
         }
         let query = request.strip_prefix(&[MARK]).map(Bytes::copy_from_slice);

@@ -92,8 +92,12 @@ pub fn with_key_of<T>(request: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T
 
 /// Returns the key of the state that a command or query of the framework is for.
 fn inner_key(request: &[u8]) -> Option<Vec<u8>> {
-    match (EffectCommand::in_request(request), EffectQuery::in_request(request)) {
-        (Some(EffectCommand::Delete(key) | EffectCommand::CancelTimer { key, .. }), _)
+    let command = EffectCommand::in_request(request);
+    if let Some(key) = command.as_ref().and_then(EffectCommand::deleted_key) {
+        return Some(key.into());
+    }
+    match (command, EffectQuery::in_request(request)) {
+        (Some(EffectCommand::CancelTimer { key, .. }), _)
         | (_, Some(EffectQuery::Events { key: Some(key), .. })) => Some(key.into()),
         (Some(EffectCommand::Fenced { command: inner, .. }), _)
         | (Some(EffectCommand::Complete { command: inner, .. }), _)

@@ -107,9 +107,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 KeyHome::Former.answer()
             }
         };
-        let is_decided_here = KeyHome::of(&answer).is_some_and(|home| home != KeyHome::Former);
-        if let (Some(KeyTask::Refuse(refusal)), Some(name)) = (task, refusal_name)
-            && is_decided_here
+        // A refusal is stored by the claim that follows it, but only in the key's own home.
+        let is_decided_here =
+            matches!(KeyHome::of(&answer), Some(KeyHome::Own | KeyHome::OwnAfterFormer));
+        if is_decided_here
+            && let Some(KeyTask::Refuse(refusal)) = task
+            && let Some(name) = refusal_name
         {
             // The copy does not keep the whole entry in memory.
             self.keys.remember(&name, key.digest, Ok(Bytes::copy_from_slice(&refusal)), self.now);

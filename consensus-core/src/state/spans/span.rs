@@ -62,6 +62,11 @@ impl Span {
         Self { end: Some(format!("{position}\0")), start: position }
     }
 
+    /// Returns the span of the positions that begin with `prefix`.
+    pub fn with_prefix(prefix: &str) -> Self {
+        Self { start: prefix.to_owned(), end: crate::state::scan::end_of_prefix(prefix) }
+    }
+
     /// Returns whether it has all positions.
     pub fn is_all(&self) -> bool {
         self.start.is_empty() && self.end.is_none()

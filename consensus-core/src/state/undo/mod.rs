@@ -28,6 +28,8 @@ pub(crate) fn apply<S: StateMachine>(state: &mut S, cx: &mut Cx, command: S::Com
     let failure = match &result {
         _ if cx.undo == Undo::Never => None,
         Ok(_) if cx.wants_rerun() && !checks_first => Some(Failure::Anywhere),
+        // A guard must keep its rejection, even if the command passes it on as an `Err`.
+        Ok(_) if cx.rerun.is_some() && !checks_first => None,
         Ok(reply) if !is_error(reply) && !S::refuses(reply) => None,
         Ok(_) if checks_first => Some(Failure::BeforeChanges),
         Ok(_) | Err(_) => Some(Failure::Anywhere),

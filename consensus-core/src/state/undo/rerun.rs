@@ -8,6 +8,7 @@ use crate::state::state_machine::{Cx, FailedParts, Rerun, Undo};
 impl Cx {
     /// Returns the parts that have failed in earlier runs of this command.
     #[doc(hidden)]
+    #[inline]
     pub fn failed_parts(&self) -> FailedParts {
         self.rerun.as_ref().map(|rerun| rerun.failed_parts.clone()).unwrap_or_default()
     }

@@ -301,21 +301,30 @@ pub(crate) fn old_token_is_refused() {
     let mut node = Node::new(1);
     let [old, new] = [(); 2].map(|()| node.order(EffectCommand::Claim("s".into())));
     node.restart(0);
-    for (group, token) in [(1, old), (2, new), (1, new), (1, old)] {
-        let fenced = EffectCommand::Fenced {
-            group: GroupId(group),
-            name: "s".into(),
-            token,
-            command: command("a", [Note(1)]),
-        };
-        node.call(Ask::Keyed { key: "k".into(), command: fenced.to_request() });
+    let fenced = |group, token| {
+        let command = command("a", [Note(1)]);
+        EffectCommand::Fenced { group: GroupId(group), name: "s".into(), token, command }
+    };
+    for token in [old, new, old] {
+        node.call(Ask::Keyed { key: "k".into(), command: fenced(1, token).to_request() });
     }
     let refused = Some(CallError::Rejected(Rejection::Fenced));
     assert_eq!(
         Vec::from_iter(node.results.drain(..).map(Result::err)),
-        [refused.clone(), refused, None, None]
+        [refused.clone(), None, None]
     );
     assert_eq!(node.notes("a"), [1]);
+
+    // Of another group's singleton, only the highest token so far counts, also after a restart.
+    node.call(Ask::Command(fenced(2, 70).to_request()));
+    node.restart(0);
+    for (group, token) in [(2, 69), (3, 69), (2, 70)] {
+        node.call(Ask::Command(fenced(group, token).to_request()));
+    }
+    assert_eq!(
+        Vec::from_iter(node.results.drain(..).map(Result::err)),
+        [None, refused, None, None]
+    );
 }
 
 // Goal: the acknowledgement is lost with its leader, and the recipient restarts. A sender that is

@@ -1,18 +1,27 @@
 //! Requests that a cluster must refuse, whatever splits, updates and restores it has been through.
 
-use std::fmt::Debug;
+use std::{fmt::Debug, sync::Arc};
 
 use consensus_actors::{Code, Family, Result};
-use consensus_core::index::Definition;
+use consensus_core::{effects::EffectCommand, index::Definition};
 
 use super::{
     callers::{Work, connect},
     model::Key,
-    program::{Account, POISON},
+    program::{Account, Handles, POISON},
     rest::eventually,
     service::Service,
 };
-use crate::{replicated::lookup::Lookup, testing::virtual_time::random::Random};
+use crate::{
+    group::calls::{
+        call::Call,
+        fence::{Fence, FencingToken},
+    },
+    net::access::Access,
+    node::access::authorization::add_rule,
+    replicated::lookup::Lookup,
+    testing::virtual_time::random::Random,
+};
 
 /// The id of the commands in this file. They come after the model's last check.
 const UNCHECKED_ID: u64 = 0;
@@ -28,6 +37,7 @@ pub(super) async fn check(service: &Service, random: &mut Random) {
         let accounts = &host.handles.families[0];
         refusals.check_other_index_version(accounts).await;
         refusals.check_panicking_index(accounts).await;
+        refusals.check_former_singleton(&host.handles).await;
     }
     if service.plan.work.contains(&Work::Connect) {
         let accounts = served("a connection", async || connect(service).await).await;
@@ -66,6 +76,32 @@ impl Refusals<'_> {
         assert!(page.items.contains(&self.key), "an index lacks a state for which it has panicked");
     }
 
+    /// The former run of a singleton goes on after the next one has changed an account.
+    async fn check_former_singleton(&self, handles: &Handles) {
+        let Some(ledger) = &handles.ledger else { return };
+        let group = ledger.client().sink();
+        let begin_run = async || {
+            let name = "late".to_owned();
+            let claim = EffectCommand::Claim(name.clone());
+            let claim = async || Call::<u64>::of_effect_command(Arc::clone(&group), &claim).await;
+            let number = served("the claim of a singleton", claim).await;
+            let token =
+                FencingToken { group: group.group().expect("it is hosted").id, name, number };
+            Arc::new(Fence { token, group: Arc::clone(&group) })
+        };
+        let former = begin_run().await;
+        let latest = begin_run().await;
+        let accounts = &handles.families[0];
+        let account = accounts.at(&self.key);
+        let touch = async || account.touch(UNCHECKED_ID).await;
+        let pay = async || accounts.transaction().call(account.grant(UNCHECKED_ID)).commit().await;
+        let refused_transaction = self.refused("a former run's transaction", Code::Fenced, pay);
+        Arc::clone(&former).scope(refused_transaction).await;
+        Arc::clone(&latest).scope(served("the latest run's transaction", pay)).await;
+        latest.scope(served("the latest run's command", touch)).await;
+        former.scope(self.refused("a former run's command", Code::Fenced, touch)).await;
+    }
+
     async fn check_program_only(&self, accounts: &Family<Account>) {
         let grant = || accounts.at(&self.key).grant(UNCHECKED_ID);
         self.refused("a `program_only` command", Code::Forbidden, async || grant().await).await;
@@ -78,7 +114,8 @@ impl Refusals<'_> {
     async fn check_tenant(&self, accounts: &Family<Account>) {
         for host in self.service.hosts() {
             let prefix = self.key.clone();
-            host.handles.node.authorize(move |access| access.is_within(&prefix));
+            let rule = Arc::new(move |access: &Access<'_>| access.is_within(&prefix));
+            add_rule(&host.handles.node.shared, rule);
         }
         let own = accounts.at(&self.key);
         served("a tenant's command", async || own.touch(UNCHECKED_ID).await).await;
