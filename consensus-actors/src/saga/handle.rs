@@ -29,7 +29,6 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
-    group::calls::step_keys,
     group::calls::{
         call::{Call, await_answer},
         encoding::{decode, encode},
@@ -247,13 +246,9 @@ impl Sagas {
         let begin = Begin { definition, digest, input, holds, parent };
         let first_write = self.idle_epoch.first_write(saga, &begin, registered.graph());
         let first_write = first_write.map(|write| self.client.apply(&write));
-        // If a step starts this saga, its next attempt must not get the same refusal again.
-        let begun = step_keys::without(|| {
-            let begun = self.client.apply(&Command::Begin(saga, begin)).send();
-            // Its result does not matter: the executor writes what is missing.
-            drop(first_write.map(Call::send));
-            begun
-        })?;
+        let begun = self.client.apply(&Command::Begin(saga, begin)).send()?;
+        // Its result does not matter: the executor writes what is missing.
+        drop(first_write.map(Call::send));
         let answer = await_answer(begun).await?;
         let reply = decode(&answer.reply)?;
         let token = answer.token.ok_or_else(Error::without_token)?;

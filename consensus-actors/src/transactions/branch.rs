@@ -180,6 +180,7 @@ impl Plan {
         default_home: Arc<dyn CallSink>,
     ) -> Result<Self> {
         let count = calls.len();
+        let fence = Fence::current().or_else(|| fence_of_clients(&*default_home, &calls));
         let key = key.map(|key| (key, digest(&calls, true)));
         let scoped_key = match &key {
             Some((CallersKey { text, scope: Some(scope) }, claimed)) => {
@@ -228,7 +229,7 @@ impl Plan {
         }
         Ok(Self {
             may_lock_reads: branches.len() <= PARTICIPANTS_MAX,
-            fence: Fence::current().filter(|_| changes),
+            fence: fence.filter(|_| changes),
             branches,
             home,
             key_home,
@@ -313,6 +314,15 @@ impl Plan {
             self.branches.iter().filter_map(Branch::group).map(|info| info.status.voter_time());
         times.fold(home.status.voter_time(), WallTime::max)
     }
+}
+
+/// Returns the run of a singleton whose client takes part in a transaction.
+fn fence_of_clients(home: &dyn CallSink, calls: &[PlannedCall]) -> Option<Arc<Fence>> {
+    let of_call = calls.iter().find_map(|call| match call {
+        PlannedCall::Group { sink, .. } => sink.fence(),
+        PlannedCall::Service { .. } => None,
+    });
+    home.fence().or(of_call).cloned().map(Arc::new)
 }
 
 /// Adds a call to the branch of its group. The branches stay in the order in which they are locked.
@@ -416,7 +426,7 @@ pub(super) fn foreign_call() -> Error {
 ///
 /// The hash in a claim names families, and has the requests to services. That at the former home
 /// names groups, and lacks these requests.
-pub(super) fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
+fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
     /// Has room for a short call, with the name of its group.
     const USUAL_CALL_BYTES: usize = 128;
     let mut bytes = Vec::with_capacity(calls.len() * USUAL_CALL_BYTES);

@@ -20,6 +20,7 @@ use crate::{
         duration::IntoDuration,
         error::{Code, Error, Result},
     },
+    group::calls::step_keys,
     group::calls::{
         call::{Call, InTransaction, Reads},
         encoding::{check_size, decode, idempotency_key, operation},
@@ -390,10 +391,10 @@ impl<T> Transaction<T> {
         #[cfg(feature = "simulation")]
         let observed = simulated::begin(&|| calls.iter().map(describe).collect());
         let replies = match protocol {
-            CommitProtocol::TwoPhaseCommit => {
-                let key = key.or_else(|| CallersKey::of_step(&calls));
-                run(home, calls, key, timeout).await
+            CommitProtocol::TwoPhaseCommit if key.is_none() && step_keys::is_in_step() => {
+                Box::pin(run_in_step(home, calls, timeout)).await
             }
+            CommitProtocol::TwoPhaseCommit => run(home, calls, key, timeout).await,
             protocol => run_without_group(home, protocol, calls, key, timeout).await,
         };
         #[cfg(feature = "simulation")]
@@ -417,6 +418,22 @@ fn describe(call: &PlannedCall) -> Operation {
             Operation { group: name.clone(), request: Vec::new(), is_command: true }
         }
     }
+}
+
+/// Runs a transaction of a saga's step, so that a later attempt does not commit it again.
+async fn run_in_step(
+    home: Home,
+    calls: Vec<PlannedCall>,
+    timeout: Option<Duration>,
+) -> Result<Vec<Bytes>> {
+    let step_key = super::key::key_of_step(&calls)?;
+    let key = CallersKey::new(step_key.as_ref().map(|key| key.text.clone()), None)?;
+    let replies = run(home, calls, key, timeout).await;
+    let is_final = replies.as_ref().err().is_none_or(|error| error.code() == Code::Refused);
+    if let Some(key) = step_key.filter(|_| is_final) {
+        key.note_reply();
+    }
+    replies
 }
 
 /// Runs a transaction and returns the encoded replies to its calls.

@@ -4,15 +4,17 @@ use bytes::Bytes;
 use consensus_core::internal::SCOPES_FROM;
 use tokio::time::Instant;
 
-use super::branch::Plan;
-use super::branch::{PlannedCall, digest};
+use super::branch::{Plan, PlannedCall};
 use crate::{
     base::{
         error::{Code, Error, Result},
         known_bugs::KnownBug,
     },
     group::calls::node_request::Scope,
-    group::calls::step_keys,
+    group::calls::{
+        encoding::operation,
+        step_keys::{self, StepKey},
+    },
 };
 
 /// An idempotency key as its caller has given it.
@@ -32,17 +34,47 @@ impl CallersKey {
         Ok(text.map(|text| Self { text, scope }))
     }
 
-    /// Returns the key for a transaction that has none, if the running code is the step of a saga.
-    pub(super) fn of_step(calls: &[PlannedCall]) -> Option<Self> {
-        let text = step_keys::key_of_transaction(|| digest(calls, true))?;
-        Some(Self { text, scope: None })
-    }
-
     /// Returns whether each attempt claims the key for a whole family or group.
     pub(super) fn belongs_to_family(&self) -> bool {
         self.scope
             .is_none_or(|scope| scope.is_transitional && !KnownBug::TransitionSkipsFamily.is_back())
     }
+}
+
+/// Returns the key for a transaction of the running step, unless a guard protects that.
+///
+/// # Errors
+/// If a branch is a closure. Its captured values are unknown, so a later attempt could take another
+/// transaction for a repeat.
+pub(super) fn key_of_step(calls: &[PlannedCall]) -> Result<Option<StepKey>> {
+    let is_guarded = |call: &PlannedCall| match call {
+        PlannedCall::Group { ask, .. } => step_keys::is_guarded(operation(ask)),
+        PlannedCall::Service { .. } => false,
+    };
+    if calls.iter().any(is_guarded) {
+        return Ok(None);
+    }
+    let mut described = Vec::new();
+    for call in calls {
+        match call {
+            PlannedCall::Group { sink, ask } => {
+                described.extend(step_keys::describe(&**sink, operation(ask)));
+            }
+            PlannedCall::Service { request, .. } if request.is_empty() => {
+                let message = "a step may run twice, so its transaction with a closure needs an \
+                               idempotency key; add `.key(cx.key().to_string())`, and make the key \
+                               differ if the step has several transactions";
+                return Err(Error::new(Code::InvalidKey, message));
+            }
+            PlannedCall::Service { name, request, .. } => {
+                described.extend(format!("{name:?}{} ", request.len()).bytes());
+                described.extend(request);
+            }
+        }
+    }
+    // The mark keeps a transaction of one call apart from that call alone.
+    described.push(b'.');
+    Ok(Some(StepKey::take(&described)))
 }
 
 pub(crate) fn unchanged_scope() -> Error {

@@ -1,6 +1,6 @@
 //! Two clusters with the same names, and one database.
 
-use std::{path::Path, process::Command};
+use std::{path::Path, process::Command, sync::Arc};
 
 use consensus_actors::{
     Code, Node,
@@ -10,6 +10,7 @@ use consensus_actors::{
 use crate::postgres::{
     bank::{Account, Ledger, prepare},
     branches::branch,
+    server::Server,
 };
 
 fn start(data: &Path) -> Node {
@@ -23,10 +24,12 @@ fn run_backup(arguments: &[&str]) {
 }
 
 // Goal: another cluster never ends the branches of the owner. A restored one takes over, but only
-// when the owner is gone. If nothing is left of that, any cluster may.
+// when the owner is gone. If nothing is left of that, any cluster may, except just after
+// a restart of the server.
 #[tokio::test(flavor = "multi_thread")]
 async fn database_refuses_a_stranger() {
-    let Some(ledger) = Ledger::open().await else { return };
+    let Some(server) = Server::start() else { return };
+    let ledger = Ledger::on(Arc::new(server)).await;
     let data = tempfile::tempdir().unwrap();
     let [owner, stranger, restored, file] = ["owner", "stranger", "restored", "backup"]
         .map(|name| data.path().join(name).to_str().unwrap().to_owned());
@@ -64,4 +67,7 @@ async fn database_refuses_a_stranger() {
     let node = start(stranger.as_ref());
     ledger.connecting(&node, "ledger").await.unwrap();
     node.stop();
+
+    ledger.server.restart();
+    assert_refused(&owner, "has just started").await;
 }

@@ -6,8 +6,10 @@ use std::sync::{
 };
 
 use consensus_actors::{
-    saga::{Guarded, Op, postgres::Abort},
-    transaction::CommitProtocol,
+    Family,
+    prelude::*,
+    saga::{Guarded, Op, Saga, SagaCx, StepOutcome, postgres::Abort},
+    transaction::{CommitProtocol, Service, postgres::Participant},
 };
 use tokio_postgres::Transaction;
 
@@ -119,8 +121,7 @@ async fn caller_reads_its_writes_without_a_group() {
     let Some(ledger) = Ledger::open().await else { return };
     ledger.open_account("bob", 0).await;
     let data = tempfile::tempdir().unwrap();
-    let node =
-        consensus_actors::Node::builder().found_if_empty().data(data.path()).start().unwrap();
+    let node = Node::builder().found_if_empty().data(data.path()).start().unwrap();
     let rows = ledger.connecting(&node, "ledger").await.unwrap();
     let client = ledger.client().await;
     let read = client.prepare("SELECT cents FROM account").await.unwrap();
@@ -130,4 +131,40 @@ async fn caller_reads_its_writes_without_a_group() {
         assert_eq!(client.query_one(&read, &[]).await.unwrap().get::<_, i64>(0), cents);
     }
     node.stop();
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Payment {
+    has_key: bool,
+}
+
+#[saga(version = 1)]
+impl Payment {
+    #[step(pivot)]
+    async fn pay(&self, cx: &SagaCx) -> StepOutcome<i64> {
+        let (bank, rows) = cx.get::<(Family<Account>, Service<Participant>)>();
+        let mut payment = bank.transaction().branch(add_to_row(rows, "bob", 1));
+        if self.has_key {
+            payment = payment.key(cx.key().to_string());
+        }
+        match payment.commit().await {
+            Ok((cents,)) => StepOutcome::Done(cents),
+            Err(error) => StepOutcome::Rejected(error.to_string()),
+        }
+    }
+}
+
+// Goal: a step cannot run a closure that its next attempt would commit again.
+#[tokio::test]
+async fn closure_in_a_step_needs_a_key() {
+    let Some(ledger) = Ledger::open().await else { return };
+    ledger.open_account("bob", 0).await;
+    let (cluster, rows) = ledger.with_node().await;
+    let node = &cluster.nodes()[0];
+    let bank = node.family::<Account>("bank").groups(1).await.unwrap();
+    let sagas = node.sagas("payments").with((bank, rows)).register::<Payment>().await.unwrap();
+    let pay = async |has_key| sagas.start(Payment { has_key }).await.unwrap().wait().await.unwrap();
+    let refused = pay(false).await;
+    assert!(matches!(&refused, Saga::Compensated { cause, .. } if cause.contains(".key(")));
+    assert_eq!(pay(true).await, Saga::Completed(1));
 }

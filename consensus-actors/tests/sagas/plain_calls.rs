@@ -10,6 +10,7 @@ use consensus_actors::{
     prelude::*,
     saga::{Saga, SagaCx, StepOutcome},
 };
+use futures_util::FutureExt;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String)]
@@ -43,6 +44,10 @@ impl Round {
     async fn pay(&self, cx: &SagaCx) -> StepOutcome<[u32; 4]> {
         let Bar { tabs, attempts } = cx.get::<Bar>();
         let charge = |name| tabs.at(name).charge(self.cents);
+        if attempts.load(SeqCst) == 0 {
+            // The step gives up on a call that is under way, and sends it again below.
+            charge("ada").into_future().now_or_never();
+        }
         let replies = [
             charge("ada").await.unwrap(),
             charge("ada").await.unwrap(),

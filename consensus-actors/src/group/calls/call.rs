@@ -21,7 +21,7 @@ use consensus_core::{
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::{fence::Fence, step_keys};
+use super::{fence::Fence, step_keys::StepKey};
 use crate::{
     base::{
         duration::IntoDuration,
@@ -280,6 +280,14 @@ impl<R, K> Call<R, K> {
         (self.sink, self.ask)
     }
 
+    /// Gives the command an idempotency key, if the step of a saga sends it.
+    #[inline]
+    fn add_step_key(&mut self) -> Option<Box<StepKey>> {
+        let key = StepKey::add_to(self.ask.as_mut().ok()?, &*self.sink)?;
+        self.may_batch = false;
+        Some(key)
+    }
+
     /// Sends the call. Returns the channel for the answer, whose commit token no other command has.
     pub(crate) fn send(self) -> Result<oneshot::Receiver<Result<Answer>>> {
         self.send_as(false)
@@ -292,8 +300,6 @@ impl<R, K> Call<R, K> {
         let mut ask = ask?;
         eventual.has_read_level = matches!(consistency, Some(ReadConsistency::At(_)));
         let after = consistency.and_then(|consistency| consistency.apply(&mut ask));
-        step_keys::add_key(&mut ask, &*sink);
-        let may_batch = may_batch && !matches!(ask, Ask::Keyed { .. });
         let (answer, answered) = oneshot::channel();
         let call = PendingCall {
             ask,
@@ -422,7 +428,7 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for Call<R, K>
     type IntoFuture = Calling<R, K>;
 
     fn into_future(self) -> Calling<R, K> {
-        Calling { call: Some(self), answered: None }
+        Calling { call: Some(self), answered: None, step_key: None }
     }
 }
 
@@ -432,6 +438,7 @@ pub struct Calling<R, K = Writes> {
     call: Option<Call<R, K>>,
     /// The channel for the answer, once the call is sent.
     answered: Option<oneshot::Receiver<Result<Answer>>>,
+    step_key: Option<Box<StepKey>>,
 }
 
 impl<R, K> fmt::Debug for Calling<R, K> {
@@ -444,7 +451,8 @@ impl<R: DeserializeOwned, K> Future for Calling<R, K> {
     type Output = Result<R>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<R>> {
-        if let Some(call) = self.call.take() {
+        if let Some(mut call) = self.call.take() {
+            self.step_key = call.add_step_key();
             let may_batch = call.may_batch;
             match call.send_as(may_batch) {
                 Ok(answered) => self.answered = Some(answered),
@@ -454,6 +462,11 @@ impl<R: DeserializeOwned, K> Future for Calling<R, K> {
         let answered = self.answered.as_mut().expect("a future is not polled once it is ready");
         let answer = ready!(Pin::new(answered).poll(cx));
         let answer = answer.unwrap_or_else(|_| Err(Error::stopping(Outcome::Unknown)));
+        if let Some(key) = self.step_key.take()
+            && answer.is_ok()
+        {
+            key.note_reply();
+        }
         Poll::Ready(answer.and_then(|answer| decode(&answer.reply)))
     }
 }
@@ -471,7 +484,12 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithToken<
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Answer { reply, token, .. } = self.call.encoded_answer().await?;
+            let mut call = self.call;
+            let step_key = call.add_step_key();
+            let Answer { reply, token, .. } = call.encoded_answer().await?;
+            if let Some(key) = step_key {
+                key.note_reply();
+            }
             Ok((decode(&reply)?, token.ok_or_else(Error::without_token)?))
         })
     }

@@ -56,6 +56,7 @@ impl<R, K: Changes> Call<R, K> {
 
 /// One run of a singleton. As a receiver of calls, it is the singleton's group, with all commands
 /// fenced.
+#[derive(Clone)]
 pub(crate) struct Fence {
     pub(crate) token: FencingToken,
     pub(crate) group: Arc<dyn CallSink>,
@@ -80,7 +81,9 @@ impl Fence {
             matches!(EffectCommand::in_request(command), Some(EffectCommand::Delete(_)));
         // This leaves out a command that is fenced already, and the framework's own entries.
         let is_users_command = !GroupCommand::is_encoded_in(command);
-        let can_be_fenced = if versions.fences_everything() {
+        // A node without a replica may not know the versions yet. A refusal is safer than no fence.
+        let are_versions_unknown = versions.framework == Versions::FIRST.framework;
+        let can_be_fenced = if versions.fences_everything() || are_versions_unknown {
             is_users_command || is_deletion
         } else {
             is_users_command && group == self.token.group
@@ -113,5 +116,9 @@ impl CallSink for Fence {
 
     fn group(&self) -> Option<&HostedGroupInfo> {
         self.group.group()
+    }
+
+    fn fence(&self) -> Option<&Fence> {
+        Some(self)
     }
 }

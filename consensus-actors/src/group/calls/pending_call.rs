@@ -118,6 +118,11 @@ pub(crate) trait CallSink: Send + Sync {
         None
     }
 
+    /// Returns the run of a singleton whose client this is.
+    fn fence(&self) -> Option<&Fence> {
+        None
+    }
+
     /// Returns the group of a remote client.
     fn remote(&self) -> Option<&RemoteGroup> {
         None

@@ -566,6 +566,13 @@ impl Part {
         Self { span, ..self }
     }
 
+    /// Notes that the caller needs no key below this one.
+    pub(crate) fn want_from(&mut self, key: &str) {
+        if *self.wanted < *key {
+            key.clone_into(&mut self.wanted);
+        }
+    }
+
     /// Fails as if the keys had moved, unless the group is called directly.
     pub(crate) fn report_as_moved(&self) -> Result {
         match &self.router {

@@ -19,10 +19,11 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 const CONNECTIONS_MAX: usize = 1 << 18;
 
 /// Undoes what a program can leave in a session. `DISCARD ALL` would also drop the statements that
-/// the driver has prepared for itself.
+/// the driver has prepared for itself. Behind a pooler, `RESET ALL` also resets the encoding.
 ///
 /// If this fails, the session stays in a failed transaction. So its next user gets an error.
 const RESET_SESSION: &str = "BEGIN; RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; \
+    SET client_encoding = 'UTF8'; \
     UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; SELECT pg_advisory_unlock_all(); COMMIT";
 
 /// Opens the connections of a pool.

@@ -8,10 +8,12 @@ use consensus_core::{
     client::{Attempted, ClusterInfo, Failure, Request, Response},
     eventual,
     pbft::{Keyring, PublicKey},
+    replica::Rejection,
 };
 use tokio::sync::broadcast;
 
 use super::client_requests;
+use super::client_routes::RouteView;
 use crate::{
     base::{error::Code, suggest::listed},
     group::{calls::node_request::NodeRequest, eventual::inbox, hosted::Group, status::EpochKeys},
@@ -124,6 +126,15 @@ impl ClientEndpoint for AuthorizedEndpoint {
                 && principal.as_ref().is_ok_and(|principal| {
                     authorize_request(&self.node, principal, &self.group, request).is_ok()
                 });
+            if is_allowed
+                && let (Request::Query { query, .. }, Ok(caller)) = (request, &principal)
+                && (RouteView { node: &self.node, caller, group: &self.group }).is_probe(query)
+            {
+                // The client then asks for the routes of its own keys.
+                let result = Err(Failure::Rejected(Rejection::Moved));
+                client.answer(Response { attempt: *attempt, result });
+                return false;
+            }
             if !is_allowed && self.is_eventual() {
                 client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));
             } else if !is_allowed {

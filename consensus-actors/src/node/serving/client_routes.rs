@@ -4,6 +4,7 @@
 //! all of these keys learns only the owners of its own.
 
 use consensus_core::{
+    effects::EffectQuery,
     scan::KeyRange,
     spans::{Layout, Routes, Span},
 };
@@ -49,6 +50,22 @@ impl RouteView<'_> {
             }
         }
         known
+    }
+
+    /// Returns whether a query asks if a region owns a span that reaches beyond the caller's keys.
+    /// The answers to many of these would reveal where the region ends.
+    pub(super) fn is_probe(&self, query: &[u8]) -> bool {
+        if self.group.family.as_ref().is_none_or(|family| family.layout == Layout::Hash) {
+            return false;
+        }
+        let Some(EffectQuery::Within(span, _)) = EffectQuery::in_request(query) else {
+            return false;
+        };
+        let is_known_edge = |edge: &String| edge.is_empty() || self.may_use(edge);
+        let is_harmless = self.may_scan("")
+            || self.own_span(&span.start).is_some_and(|own| own.covers(&span))
+            || span.end.iter().chain([&span.start]).all(is_known_edge);
+        !is_harmless
     }
 
     /// Returns the widest span around a key that is known to belong to the caller.

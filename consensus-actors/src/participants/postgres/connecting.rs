@@ -154,7 +154,7 @@ impl Connecting {
             dialer,
             arbiter: node.arbiter(),
             cluster: Arc::clone(&node.shared.cluster),
-            claimant: Arc::new(Claimant::new(node.shared.identity.clone())),
+            claimant: Arc::new(Claimant { identity: node.shared.identity.clone() }),
             participant: name.clone(),
             outcomes_kept: self.outcomes_kept,
             outcomes: Arc::default(),

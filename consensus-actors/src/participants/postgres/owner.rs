@@ -2,12 +2,12 @@
 //! from a database. It would roll back the branches of the first, whose decisions it lacks.
 //!
 //! The table of outcomes has a row for each node of the owner, with the fingerprint of its data
-//! directory. A node belongs to the owner if it has met one of these. Each session also holds an
-//! advisory lock on the fingerprint of its node, which shows that the owner is still there.
+//! directory. A node belongs to the owner if it has met one of these. The sessions that end branches
+//! hold an advisory lock on the fingerprint of their node, which shows that the owner is still there.
 
-use std::{sync::OnceLock, time::Duration};
+use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_postgres::{Client, GenericClient, IsolationLevel, types::Type};
 
 use super::{check_is_writable, error::Error, list, outcomes::Outcomes};
@@ -19,29 +19,24 @@ const TRIES: u32 = 5;
 /// The pause between two of these tries.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A node that has been refused for so long no longer takes the database over. It would otherwise
-/// get it when a restart of the server has ended the owner's sessions.
-const TAKEOVER_WITHIN: Duration = Duration::from_secs(30);
+/// The time that an owner gets to connect again after a restart or a failover of the server.
+const RECONNECTS_WITHIN: &str = "30 seconds";
 
 const IS_CONNECTED: &str = "give this cluster a database or a name of its own; if it replaces the \
-    other one, end that and its sessions in the database, and restart this node";
+    other one, end that and its sessions in the database";
+
+const MAY_RETURN: &str = "the server has just started, so that may return; wait half a minute";
 
 const HAS_BRANCHES: &str = "that has left prepared transactions; start or restore it, or end them \
     by hand if it is gone for good: see pg_prepared_xacts";
 
 /// A node that claims databases for its cluster.
 pub(super) struct Claimant {
-    identity: Identity,
-    first_refused_at: OnceLock<Instant>,
+    pub(super) identity: Identity,
 }
 
 impl Claimant {
-    pub(super) fn new(identity: Identity) -> Self {
-        Self { identity, first_refused_at: OnceLock::new() }
-    }
-
-    /// Checks that the database of a new session belongs to this cluster, or takes it over. While
-    /// the session lasts, no other cluster can do that.
+    /// Checks that the database of a new session belongs to this cluster, or takes it over.
     pub(super) async fn claim(&self, client: &mut Client, table: &Outcomes) -> Result<(), Error> {
         let own = self.identity.own_fingerprint().cast_signed();
         client.batch_execute(&format!("SELECT pg_advisory_lock_shared({own})")).await?;
@@ -101,16 +96,26 @@ impl Claimant {
         let are_gone = "SELECT bool_and(pg_try_advisory_xact_lock(node)) FROM unnest($1) AS node";
         let are_gone =
             client.query_typed_one(are_gone, &[(&owners as _, Type::INT8_ARRAY)]).await?;
-        let is_too_late =
-            self.first_refused_at.get().is_some_and(|first| first.elapsed() > TAKEOVER_WITHIN);
-        if !are_gone.try_get::<_, bool>(0)? || is_too_late {
-            self.first_refused_at.get_or_init(Instant::now);
+        if !are_gone.try_get::<_, bool>(0)? {
             return Err(Error::OtherCluster(IS_CONNECTED));
         }
         // A restored cluster has the decisions of its predecessor, as far as anyone has.
-        let is_restored = self.identity.seed_id.get().is_some();
-        if !is_restored && !list(client, &table.names.prefix()).await?.is_empty() {
+        if self.identity.seed_id.get().is_some() {
+            return Ok(());
+        }
+        if !list(client, &table.names.prefix()).await?.is_empty() {
             return Err(Error::OtherCluster(HAS_BRANCHES));
+        }
+        // A promoted standby has replayed its last transaction just before the failover.
+        let has_cut_off_owner = format!(
+            "SELECT FROM {}, greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp()) \
+             AS began WHERE participant = {} AND used_at < began \
+             AND began > now() - interval '{RECONNECTS_WITHIN}'",
+            table.name(),
+            table.names.owner_number()
+        );
+        if !client.query_typed(&has_cut_off_owner, &[]).await?.is_empty() {
+            return Err(Error::OtherCluster(MAY_RETURN));
         }
         Ok(())
     }
