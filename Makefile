@@ -2,7 +2,7 @@
 
 .PHONY: test verify soak release-check check fix nextest build-tests test-docs test-postgres test-ops \
 	verify-rest verify-tests verify-lints format lint doc book packages deny \
-	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
+	bench bench-http bench-postgres bench-isolation bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -123,6 +123,11 @@ bench-http:
 bench-postgres:
 	cargo build --release -p examples --example bank
 	comparison/postgres $(TARGET)/release/examples --data $(TARGET)
+
+# Measures serializable branches on a hot row. Needs PostgreSQL.
+bench-isolation:
+	cargo build --release -p examples --features postgres --example fixture
+	comparison/isolation $(TARGET)/release/examples --data $(TARGET)
 
 # Measures sharded families. Needs wrk.
 bench-regions:

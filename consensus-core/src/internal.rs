@@ -50,6 +50,7 @@ pub use crate::{
             export::{ExportedState, SavedHead},
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
+            keyed_commands::UNTIL_DONE,
             repair::{REPAIRS_FROM, RepairStep},
             stored::{
                 head::deleted_bytes,

@@ -35,17 +35,22 @@ impl Wallet {
 struct Bank {
     wallets: Family<Wallet>,
     savings: Service<Participant>,
+    /// The statement that reads a row.
+    read: &'static str,
 }
 
 /// Hosts the bank, if `SAVINGS` has the connection string of a database.
 pub(super) async fn host(node: &Node) -> Result {
     let Ok(database) = std::env::var("SAVINGS") else { return Ok(()) };
     let mut connecting = node.postgres("savings", database).lazy();
+    let mut read = "SELECT cents FROM savings WHERE id = $1";
+    // `comparison/isolation` compares the default with this.
     if std::env::var_os("READ_COMMITTED").is_some() {
+        read = "SELECT cents FROM savings WHERE id = $1 FOR UPDATE";
         connecting = connecting.isolation_level(IsolationLevel::ReadCommitted);
     }
     let wallets = node.family("wallets").groups(2).await?;
-    let bank = web::Data::new(Bank { wallets, savings: connecting.await? });
+    let bank = web::Data::new(Bank { wallets, savings: connecting.await?, read });
     node.routes(move |config| {
         let path = "/save/{wallet}/{row}/{key}";
         config.app_data(bank.clone()).route(path, Role::Write, web::post().to(save));
@@ -58,9 +63,9 @@ async fn save(
     path: web::Path<(String, i32, String)>,
 ) -> Result<HttpResponse> {
     let (wallet, row, key) = path.into_inner();
+    let read = bank.read;
     let deposit = bank.savings.transaction(async move |db: &mut Transaction<'_>| {
-        let read = db.query_one("SELECT cents FROM savings WHERE id = $1", &[&row]).await?;
-        let cents = read.get::<_, i64>(0) + 1;
+        let cents = db.query_one(read, &[&row]).await?.get::<_, i64>(0) + 1;
         db.execute("UPDATE savings SET cents = $2 WHERE id = $1", &[&row, &cents]).await?;
         Ok(())
     });

@@ -172,6 +172,8 @@ impl<S: SagaDefinition> Definition for Typed<S> {
         cx: SagaCx,
         output: Option<Bytes>,
     ) -> BoxFuture<'static, core::AttemptOutcome> {
+        let class = self.graph.step(cx.key().step).map(|step| step.class);
+        let outlasts_rejections = cx.key().op == Op::Undo || class == Some(core::Class::Retriable);
         Box::pin(async move {
             let input = match decode::<S>(&input) {
                 Ok(input) => input,
@@ -187,7 +189,7 @@ impl<S: SagaDefinition> Definition for Typed<S> {
                     Op::Undo => of_undo(input.undo(step, &cx, output).await),
                 }
             };
-            step_keys::scope(cx.request(), attempt).await
+            step_keys::scope(cx.request(), outlasts_rejections, attempt).await
         })
     }
 }

@@ -65,7 +65,7 @@ use bytes::Bytes;
 use consensus_core::{
     Time,
     saga::{
-        Age, AttemptOutcome, Call, CoordinatorId, Effect, Entry, Epoch, Event, Order, Place,
+        Age, AttemptOutcome, Call, CoordinatorId, Effect, Entry, Epoch, Event, Op, Order, Place,
         Record, Request, Saga, SagaId, Seq, UnderWay,
     },
 };
@@ -333,6 +333,8 @@ impl ExecutorState {
             Some(reason) => {
                 held.unknown.insert(call.key.step, reason);
             }
+            // The ending of the saga reports why the step that was undone has failed.
+            None if call.key.op == Op::Undo => {}
             None => {
                 held.unknown.remove(&call.key.step);
             }

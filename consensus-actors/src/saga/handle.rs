@@ -488,7 +488,8 @@ fn refusal_error(refusal: Refusal, saga: SagaId) -> Error {
         }
         Refusal::Reused => Error::new(
             Code::KeyReused,
-            "the key was used with another input or another version of the saga; take a new key",
+            "this key has started a saga with another input or another version; find it with \
+             `GET /v1/sagas/GROUP?key=..`, and take a new key only if you want a second one",
         ),
         Refusal::Unknown => unknown_saga(saga),
         Refusal::Over => Error::new(Code::OrderRefused, "the saga has ended already"),

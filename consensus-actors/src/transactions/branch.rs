@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, WallTime,
     client::Ask,
-    internal::scoped_key,
+    internal::{UNTIL_DONE, scoped_key},
     operation_name,
     replica::with_key_of,
     sorted::SortedMap,
@@ -159,6 +159,8 @@ pub(crate) struct Plan {
     pub(super) calls: usize,
     /// Whether it has few enough participants to lock those that are only read.
     pub(super) may_lock_reads: bool,
+    /// Whether a refusal is stored under the idempotency key.
+    pub(super) is_refusal_final: bool,
     /// The run of a singleton that must still be the latest when the transaction commits.
     pub(super) fence: Option<Arc<Fence>>,
 }
@@ -180,6 +182,8 @@ impl Plan {
         default_home: Arc<dyn CallSink>,
     ) -> Result<Self> {
         let count = calls.len();
+        let is_refusal_final =
+            key.as_ref().is_none_or(|key| !key.text.ends_with(UNTIL_DONE.as_bytes()));
         let fence = Fence::current().or_else(|| fence_of_clients(&*default_home, &calls));
         let key = key.map(|key| (key, digest(&calls, true)));
         let scoped_key = match &key {
@@ -229,6 +233,7 @@ impl Plan {
         }
         Ok(Self {
             may_lock_reads: branches.len() <= PARTICIPANTS_MAX,
+            is_refusal_final,
             fence: fence.filter(|_| changes),
             branches,
             home,

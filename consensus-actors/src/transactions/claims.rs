@@ -58,8 +58,9 @@ impl Attempt {
             let mut groups = plan.key_home.iter().chain(&scope).peekable();
             while let Some(group) = groups.next() {
                 // Only after the last claim is it certain that no call has committed.
-                let keeps_refusal =
-                    groups.peek().is_none() && group.info.status.versions().keeps_refusals();
+                let keeps_refusal = plan.is_refusal_final
+                    && groups.peek().is_none()
+                    && group.info.status.versions().keeps_refusals();
                 let refusal = self.final_refusal.as_ref().filter(|_| keeps_refusal);
                 let claim = self.send_claim(group, refusal.map(KeyTask::refuse));
                 let answer = self.abort_and_await(pin!(claim)).await;

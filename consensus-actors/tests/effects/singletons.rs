@@ -65,8 +65,11 @@ async fn paused_run_changes_nothing() {
     bank.at("y").add(1).deadline("30s").await.unwrap().unwrap();
     let (begin, mut runs) = mpsc::unbounded_channel();
     for (node, alarm, bank) in &hosted {
-        let (id, own_alarm, bank) = (node.id(), alarm.clone(), bank.clone());
-        let (begin, report) = (begin.clone(), report.clone());
+        let id = node.id();
+        let own_alarm = alarm.clone();
+        let bank = bank.clone();
+        let begin = begin.clone();
+        let report = report.clone();
         node.singleton(alarm, "job", async move |_, _| {
             let (go_on, paused) = blocking::channel();
             begin.send((id, go_on)).ok();

@@ -168,3 +168,29 @@ async fn closure_in_a_step_needs_a_key() {
     assert!(matches!(&refused, Saga::Compensated { cause, .. } if cause.contains(".key(")));
     assert_eq!(pay(true).await, Saga::Completed(1));
 }
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Twice {}
+
+#[saga(version = 1)]
+impl Twice {
+    #[step(pivot)]
+    async fn trace(&self, cx: &SagaCx) -> StepOutcome<[bool; 2]> {
+        let database = cx.get::<TestDatabase>();
+        let mut client = database.client().await;
+        let first = database.act(&mut client, cx.request()).await;
+        let second = database.act(&mut client, cx.request()).await;
+        StepOutcome::Done([first.is_ok(), second.is_ok()])
+    }
+}
+
+// Goal: a step's second call to a barrier is not taken for a repeat of its first.
+#[tokio::test]
+async fn second_call_to_a_barrier_is_refused() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let cluster = consensus_actors::MemoryCluster::start(1).unwrap();
+    let sagas =
+        cluster.nodes()[0].sagas("traces").with(database).register::<Twice>().await.unwrap();
+    let run = sagas.start(Twice {}).await.unwrap();
+    assert_eq!(run.wait().await.unwrap(), Saga::Completed([true, false]));
+}

@@ -8,7 +8,7 @@ use std::sync::{
 use consensus_actors::{
     Family, MemoryCluster,
     prelude::*,
-    saga::{Saga, SagaCx, StepOutcome},
+    saga::{Guard, Guarded, Request, Saga, SagaCx, StepOutcome, Undo},
 };
 use futures_util::FutureExt;
 
@@ -16,6 +16,7 @@ use futures_util::FutureExt;
 #[replica(keyed = String)]
 struct Tab {
     cents: u32,
+    guard: Guard,
 }
 
 #[replicated]
@@ -24,6 +25,17 @@ impl Tab {
     fn charge(&mut self, cents: u32) -> u32 {
         self.cents += cents;
         self.cents
+    }
+
+    #[command(tx)]
+    fn settle(&mut self, cents: u32) -> Result<(), String> {
+        self.cents = self.cents.checked_sub(cents).ok_or("too little")?;
+        Ok(())
+    }
+
+    #[command]
+    fn charge_once(&mut self, of: Request, cents: u32) -> Guarded<u32> {
+        self.guard.act(of, || Ok::<_, String>(cents))
     }
 }
 
@@ -73,4 +85,73 @@ async fn calls_of_a_repeated_step_take_effect_once() {
         let run = sagas.start(Round { cents: 5 }).await.unwrap();
         assert_eq!(run.wait().await.unwrap(), Saga::Completed(replies));
     }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Closing {}
+
+#[saga(version = 1)]
+impl Closing {
+    #[step(pivot)]
+    async fn lock(&self, _cx: &SagaCx) -> StepOutcome<()> {
+        StepOutcome::Done(())
+    }
+
+    /// The first two rounds are rejected, one by the command and one by the transaction.
+    #[step(retriable, retry(backoff = "1ms..5ms"))]
+    async fn settle(&self, cx: &SagaCx) -> StepOutcome<u32> {
+        let Bar { tabs, attempts } = cx.get::<Bar>();
+        let round = attempts.fetch_add(1, SeqCst);
+        let tip = tabs.at("waiter").charge(5).await.unwrap();
+        if round > 0 {
+            tabs.at("ada").charge(1).key(round.to_string()).await.unwrap();
+        }
+        let by_command = tabs.at("ada").settle(1).await.unwrap();
+        let by_transaction = tabs.transaction().call(tabs.at("ada").settle(1)).commit().await;
+        if by_command.is_ok() && by_transaction.is_ok() {
+            return StepOutcome::Done(tip * 10 + round);
+        }
+        StepOutcome::Rejected("too little".to_owned())
+    }
+}
+
+// Goal: after a rejection, only the calls that were refused take effect again.
+#[tokio::test]
+async fn next_round_repeats_only_refused_calls() {
+    let cluster = MemoryCluster::start(1).unwrap();
+    let node = &cluster.nodes()[0];
+    let bar = Bar { tabs: node.family("tabs").await.unwrap(), attempts: Arc::default() };
+    let sagas = node.sagas("closings").with(bar).register::<Closing>().await.unwrap();
+    let run = sagas.start(Closing {}).await.unwrap();
+    let ending = tokio::time::timeout(std::time::Duration::from_secs(30), run.wait()).await;
+    assert_eq!(ending.unwrap().unwrap(), Saga::Completed(52));
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Twice {}
+
+#[saga(version = 1)]
+impl Twice {
+    #[step(undo = forget, retry(max = 2, backoff = "1ms..5ms"))]
+    async fn pay(&self, cx: &SagaCx) -> StepOutcome<u32> {
+        let tab = cx.get::<Bar>().tabs.at("ada");
+        tab.charge_once(cx.request(), 5).await.unwrap();
+        tab.charge_once(cx.request(), 7).await.into()
+    }
+
+    async fn forget(&self, _cx: &SagaCx) -> Undo {
+        Undo::Done
+    }
+}
+
+// Goal: a second call to a guard is not taken for a repeat, and the saga's ending says why.
+#[tokio::test]
+async fn second_call_to_a_guard_is_refused() {
+    let cluster = MemoryCluster::start(1).unwrap();
+    let node = &cluster.nodes()[0];
+    let bar = Bar { tabs: node.family("tabs").await.unwrap(), attempts: Arc::default() };
+    let sagas = node.sagas("twice").with(bar).register::<Twice>().await.unwrap();
+    let ending = sagas.start(Twice {}).await.unwrap().wait().await.unwrap();
+    let Saga::Compensated { cause, .. } = ending else { panic!("{ending:?}") };
+    assert!(cause.contains("only one call of a step"), "{cause}");
 }

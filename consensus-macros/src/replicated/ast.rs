@@ -172,3 +172,9 @@ pub(crate) fn output(function: &ImplItemFn) -> TokenStream {
         syn::ReturnType::Type(_, ty) => ty.to_token_stream(),
     }
 }
+
+/// Returns whether the last segment of a type's path is `name`.
+pub(crate) fn is_named(ty: &Type, name: &str) -> bool {
+    let Type::Path(path) = peel(ty) else { return false };
+    path.path.segments.last().is_some_and(|last| last.ident == name)
+}

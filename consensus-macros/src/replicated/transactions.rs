@@ -3,7 +3,7 @@
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
-use syn::{FnArg, Pat, ReturnType, Type, spanned::Spanned};
+use syn::{FnArg, Pat, ReturnType, spanned::Spanned};
 
 use super::{
     ast::{self, Kind, Operation},
@@ -111,8 +111,5 @@ pub(crate) fn marker(operation: &Operation<'_>) -> Ident {
 /// Returns whether the type of the reply is written as `Result`.
 fn returns_result(operation: &Operation<'_>) -> bool {
     let ReturnType::Type(_, ty) = &operation.function.sig.output else { return false };
-    match ast::peel(ty) {
-        Type::Path(path) => path.path.segments.last().is_some_and(|last| last.ident == "Result"),
-        _ => false,
-    }
+    ast::is_named(ty, "Result")
 }

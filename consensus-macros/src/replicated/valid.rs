@@ -135,6 +135,14 @@ fn operation<'a>(
     }
     if let ReturnType::Type(_, ty) = &function.sig.output {
         types::reply(ty, errors);
+        if mark.transactional && ast::is_named(ty, "Guarded") {
+            errors.at_with_help(
+                ty,
+                "the rejection of a guard would not abort the transaction",
+                "remove `tx`, or return a `Result` and do without the guard: the transactions of \
+                 a step have idempotency keys",
+            );
+        }
         if scanned {
             types::signature(ty, errors);
         }

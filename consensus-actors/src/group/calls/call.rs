@@ -283,9 +283,13 @@ impl<R, K> Call<R, K> {
     /// Gives the command an idempotency key, if the step of a saga sends it.
     #[inline]
     fn add_step_key(&mut self) -> Option<Box<StepKey>> {
-        let key = StepKey::add_to(self.ask.as_mut().ok()?, &*self.sink)?;
-        self.may_batch = false;
-        Some(key)
+        match StepKey::add_to(self.ask.as_mut().ok()?, &*self.sink) {
+            Ok(key) => key.inspect(|_| self.may_batch = false),
+            Err(error) => {
+                self.ask = Err(error);
+                None
+            }
+        }
     }
 
     /// Sends the call. Returns the channel for the answer, whose commit token no other command has.

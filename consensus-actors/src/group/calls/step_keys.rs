@@ -3,6 +3,9 @@
 //!
 //! A key consists of the step's own key, a hash of the call, and a number that tells equal calls of
 //! one attempt apart. So the order of different calls does not matter.
+//!
+//! A guard or a barrier keeps one answer for a step. It would take a second call for a repeat of the
+//! first, so this module also refuses that.
 
 use std::{
     cell::RefCell,
@@ -10,10 +13,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{client::Ask, saga::Request};
+use consensus_core::{
+    client::Ask,
+    internal::UNTIL_DONE,
+    saga::{EffectKey, Request},
+};
 use twox_hash::XxHash3_128;
 
 use super::{encoding::encode, pending_call::CallSink, source::Source};
+use crate::base::error::{Code, Error, Result};
 
 tokio::task_local! {
     static ATTEMPT: Attempt;
@@ -21,6 +29,13 @@ tokio::task_local! {
 
 struct Attempt {
     request: Request,
+    /// Whether the saga runs the step again after a rejection, by itself or for an operator.
+    outlasts_rejections: bool,
+    /// The hash of the first command for the guard of each state.
+    guarded_commands: RefCell<BTreeMap<String, u128>>,
+    /// The barriers that have answered.
+    #[cfg(feature = "postgres")]
+    barriers: RefCell<BTreeSet<String>>,
     /// The numbers of the attempt's calls, by their hashes.
     numbers: RefCell<BTreeMap<u128, Numbers>>,
 }
@@ -42,8 +57,55 @@ pub(crate) struct StepKey {
 }
 
 /// Runs an attempt at a step or a compensation.
-pub(crate) fn scope<F: Future>(request: Request, step: F) -> impl Future<Output = F::Output> {
-    ATTEMPT.scope(Attempt { request, numbers: RefCell::default() }, step)
+pub(crate) fn scope<F: Future>(
+    request: Request,
+    outlasts_rejections: bool,
+    step: F,
+) -> impl Future<Output = F::Output> {
+    let attempt = Attempt {
+        request,
+        outlasts_rejections,
+        guarded_commands: RefCell::default(),
+        #[cfg(feature = "postgres")]
+        barriers: RefCell::default(),
+        numbers: RefCell::default(),
+    };
+    ATTEMPT.scope(attempt, step)
+}
+
+/// Notes a command of the running step for a guard. Only equal commands may follow it.
+fn note_guarded_command(sink: &dyn CallSink, command: &[u8]) -> Result {
+    let hash = XxHash3_128::oneshot(command);
+    let first = ATTEMPT.with(|attempt| {
+        *attempt.guarded_commands.borrow_mut().entry(name_of_state(sink)).or_insert(hash)
+    });
+    if first == hash { Ok(()) } else { Err(second_call()) }
+}
+
+/// Notes that a barrier has answered a request, if that is the running step's.
+#[cfg(feature = "postgres")]
+pub(crate) fn note_answer(request: Request, barrier: String) {
+    let note = |attempt: &Attempt| {
+        if attempt.request == request {
+            attempt.barriers.borrow_mut().insert(barrier);
+        }
+    };
+    ATTEMPT.try_with(note).ok();
+}
+
+/// Refuses a request of the running step that this barrier has answered in the same attempt.
+#[cfg(feature = "postgres")]
+pub(crate) fn check_unanswered(request: Request, barrier: &str) -> Result {
+    let is_answered = |attempt: &Attempt| {
+        attempt.request == request && attempt.barriers.borrow().contains(barrier)
+    };
+    if ATTEMPT.try_with(is_answered).unwrap_or(false) { Err(second_call()) } else { Ok(()) }
+}
+
+fn second_call() -> Error {
+    let message = "a guard or a barrier carries out only one call of a step; join the two calls, \
+                   or give each a step of its own";
+    Error::new(Code::KeyReused, message)
 }
 
 /// Returns whether the running code is a step, and not the framework on its behalf.
@@ -61,9 +123,13 @@ pub(crate) fn is_guarded(command: &[u8]) -> bool {
 
 /// Returns the bytes that tell a call from other ones.
 pub(crate) fn describe(sink: &dyn CallSink, operation: &[u8]) -> Vec<u8> {
-    let state = sink.state().map_or("", |(key, _)| key);
-    let head = format!("{:?}{state:?}{} ", sink.name(), operation.len());
+    let head = format!("{}{} ", name_of_state(sink), operation.len());
     [head.as_bytes(), operation].concat()
+}
+
+fn name_of_state(sink: &dyn CallSink) -> String {
+    let key = sink.state().map_or("", |(key, _)| key);
+    format!("{:?}{key:?}", sink.name())
 }
 
 impl StepKey {
@@ -75,22 +141,29 @@ impl StepKey {
             let numbers = all_numbers.entry(call_hash).or_default();
             let number = numbers.unanswered.pop_first().unwrap_or(numbers.highest + 1);
             numbers.highest = numbers.highest.max(number);
-            let parts = format!("{} {call_hash} {number}", attempt.request.key);
-            let text = format!("step-{:032x}", XxHash3_128::oneshot(parts.as_bytes()));
+            // A call that has succeeded must not take effect again in the step's next round.
+            let step = EffectKey { round: 0, ..attempt.request.key };
+            let hash = XxHash3_128::oneshot(format!("{step} {call_hash} {number}").as_bytes());
+            let ending = if attempt.outlasts_rejections { UNTIL_DONE } else { "" };
+            let text = format!("step-{hash:032x}{ending}");
             Self { text: text.into(), call_hash, number: Some(number) }
         })
     }
 
     /// Gives a key to a command, if a step sends it without a key or a guard.
     #[inline]
-    pub(super) fn add_to(ask: &mut Ask, sink: &dyn CallSink) -> Option<Box<Self>> {
-        let Ask::Command(command) = ask else { return None };
-        if !is_in_step() || sink.is_eventual() || is_guarded(command) {
-            return None;
+    pub(super) fn add_to(ask: &mut Ask, sink: &dyn CallSink) -> Result<Option<Box<Self>>> {
+        let Ask::Command(command) = ask else { return Ok(None) };
+        if !is_in_step() || sink.is_eventual() {
+            return Ok(None);
+        }
+        if is_guarded(command) {
+            note_guarded_command(sink, command)?;
+            return Ok(None);
         }
         let key = Self::take(&describe(sink, command));
         *ask = Ask::Keyed { key: key.text.clone(), command: command.clone() };
-        Some(Box::new(key))
+        Ok(Some(Box::new(key)))
     }
 
     /// Notes that the call has its reply. An equal call after it is a new one.

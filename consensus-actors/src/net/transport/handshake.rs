@@ -46,7 +46,6 @@ use consensus_core::{
     msgpack::read_value,
 };
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::timeout,
@@ -252,43 +251,10 @@ pub(crate) struct Identity {
     pub(crate) auth: Option<Arc<PeerAuth>>,
 }
 
-fn fingerprint(incarnation: u128) -> u64 {
-    let hash = Sha256::digest(format!("fingerprint {incarnation}"));
-    u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
-}
-
 impl Identity {
     /// Returns whether `node` is this node, or a peer that is present.
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         node == self.node || self.failure_detector.is_present(node)
-    }
-
-    /// Returns a hash for the data directory of each node that this one has met, including its own.
-    /// The incarnations themselves prove a membership, and so must not be shown.
-    pub(crate) fn fingerprint_numbers(&self) -> Vec<u64> {
-        let peers = self.peer_table.peers().into_iter();
-        let incarnations = peers.filter_map(|(_, peer)| peer.incarnation).chain([self.incarnation]);
-        incarnations.map(fingerprint).collect()
-    }
-
-    /// Returns the same hashes as text.
-    pub(crate) fn fingerprints(&self) -> Vec<String> {
-        self.fingerprint_numbers().iter().map(|number| format!("{number:016x}")).collect()
-    }
-
-    #[cfg(feature = "postgres")]
-    pub(crate) fn own_fingerprint(&self) -> u64 {
-        fingerprint(self.incarnation)
-    }
-
-    /// Returns whether this node has met a majority of its cluster, or is its only member.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn knows_its_cluster(&self) -> bool {
-        let peers = self.peer_table.peers();
-        let is_about_to_join = self.founders.is_empty() && peers.is_empty();
-        let is_only_member = peers.values().all(|peer| peer.removed) && !is_about_to_join;
-        // A node without an address has no peers outside of its process.
-        self.address.is_none() || is_only_member || self.has_met_majority()
     }
 
     /// Returns which peers this node hears, if the cluster has keys.
@@ -373,7 +339,7 @@ impl Identity {
 
     /// Returns whether this node has met peers, and forms a majority with them. A single node that
     /// was restored by mistake has not.
-    fn has_met_majority(&self) -> bool {
+    pub(super) fn has_met_majority(&self) -> bool {
         let mut peers = self.peer_table.peers();
         peers.retain(|_, peer| !peer.removed);
         let met_count = peers.values().filter(|peer| peer.incarnation.is_some()).count();

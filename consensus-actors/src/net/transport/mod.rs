@@ -34,6 +34,7 @@ pub(crate) mod external_client;
 mod failure_detector;
 mod fair_queue;
 mod features;
+mod fingerprints;
 pub(crate) mod fragments;
 mod frame;
 pub(crate) mod framed_connection;

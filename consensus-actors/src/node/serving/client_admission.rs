@@ -127,7 +127,8 @@ impl ClientEndpoint for AuthorizedEndpoint {
                     authorize_request(&self.node, principal, &self.group, request).is_ok()
                 });
             if is_allowed
-                && let (Request::Query { query, .. }, Ok(caller)) = (request, &principal)
+                && let Request::Query { query, .. } = request
+                && let Ok(caller) = &principal
                 && (RouteView { node: &self.node, caller, group: &self.group }).is_probe(query)
             {
                 // The client then asks for the routes of its own keys.

@@ -1,6 +1,6 @@
 //! Tells remote clients which regions own their keys.
 //!
-//! Under sharding by range, the boundary of a region is somebody's key. A caller that may not use
+//! Under sharding by range, the boundary of a region is the key of a state. A caller that may not use
 //! all of these keys learns only the owners of its own.
 
 use consensus_core::{

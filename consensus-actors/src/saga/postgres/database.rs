@@ -118,6 +118,11 @@ impl Database {
 }
 
 impl Connection {
+    /// Returns a number that tells its [`Database`] from the others of this process.
+    pub(super) fn database_id(&self) -> usize {
+        Arc::as_ptr(&self.pool.opener().0).addr()
+    }
+
     /// Notes that a call of a barrier begins. If it is dropped, the server may hang.
     pub(super) fn begin_step(&mut self) -> &mut Client {
         *lock(&self.health) = Health::ServerInDoubt;

@@ -83,7 +83,10 @@ use super::{
 };
 use crate::{
     base::postgres::{DURABLE_COMMIT, Limits},
-    group::calls::encoding::{decode, encode},
+    group::calls::{
+        encoding::{decode, encode},
+        step_keys,
+    },
 };
 
 /// The number of ended sagas after which their rows are deleted, all at once.
@@ -266,6 +269,8 @@ impl Barrier {
         T: Serialize + DeserializeOwned,
         F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort> + Clone,
     {
+        let name = format!("{} {}", connection.database_id(), self.tables.name());
+        step_keys::check_unanswered(of, &name).map_err(|error| Error::Effect(error.into()))?;
         let began = Instant::now();
         let client = connection.begin_step();
         let mut conflicts = 0;
@@ -280,6 +285,9 @@ impl Barrier {
             }
         };
         connection.end_step(result.as_ref().err());
+        if result.is_ok() {
+            step_keys::note_answer(of, name);
+        }
         result
     }
 

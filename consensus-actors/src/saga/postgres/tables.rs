@@ -106,6 +106,11 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         }
     }
 
+    /// Returns a name that tells these tables from those of another schema.
+    pub(super) fn name(&self) -> &str {
+        &self.epochs
+    }
+
     pub(super) fn ddl(&self) -> &str {
         &self.ddl
     }

@@ -6,6 +6,7 @@ use super::{
     AnyState, KEYS_STAY_FROM, Rejection, Replica, Reply,
     keys::{KeyUsage, SCOPED_KEYS_FROM, earlier, scoped_to_state},
 };
+use crate::state::reply::ERROR_PREFIX;
 use crate::{
     base::{hash::keyed_digest, time::WallTime},
     state::{
@@ -15,6 +16,10 @@ use crate::{
         spans::Layout,
     },
 };
+
+/// The ending of an idempotency key under which only a success is final. Sagas use it for the calls
+/// of a step that they repeat after a rejection.
+pub const UNTIL_DONE: &str = "-until-done-5f3c";
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns how long the group keeps an idempotency key.
@@ -74,6 +79,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if matches!(reply, Err(Rejection::Locked | Rejection::Fenced | Rejection::NotYet)) {
             return reply;
         }
+        if key.ends_with(UNTIL_DONE.as_bytes()) && self.versions.undoes_failures() {
+            // This reply replaces that of an earlier failure.
+            self.keys.forget(&key);
+        }
         if self.versions.framework < KEYS_STAY_FROM {
             self.keys.remember_in_first_release(&key, digest, reply.clone(), self.now)
         } else {
@@ -109,6 +118,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the reply to a repeat; `None` if the key is new.
     pub(super) fn first_reply(&self, key: &[u8], digest: u128, command: &[u8]) -> Option<Reply> {
         let reply = self.keys.find_reply(key, digest)?;
+        let has_failed = match &reply {
+            Ok(reply) => reply.starts_with(ERROR_PREFIX),
+            Err(rejection) => *rejection == Rejection::Panicked,
+        };
+        if has_failed && key.ends_with(UNTIL_DONE.as_bytes()) && self.versions.undoes_failures() {
+            return None;
+        }
         if reply != Err(Rejection::KeyReused) || self.versions.framework < SCOPED_KEYS_FROM {
             return Some(reply);
         }

@@ -29,7 +29,7 @@ pub(crate) mod invariants;
 mod key_log;
 mod key_rows;
 mod key_table;
-mod keyed_commands;
+pub(crate) mod keyed_commands;
 mod keys;
 mod lookups;
 mod number_jump;
