@@ -58,6 +58,7 @@ pub use crate::{
                 upkeep::StaleRows,
             },
         },
+        reply::ERROR_PREFIX,
         scan::has_spent_read_budget,
         spans::invariants::check_hand_over,
         state_machine::FailedParts,

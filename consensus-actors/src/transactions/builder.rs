@@ -429,9 +429,9 @@ async fn run_in_step(
     let step_key = super::key::key_of_step(&calls)?;
     let key = CallersKey::new(step_key.as_ref().map(|key| key.text.clone()), None)?;
     let replies = run(home, calls, key, timeout).await;
-    let is_final = replies.as_ref().err().is_none_or(|error| error.code() == Code::Refused);
-    if let Some(key) = step_key.filter(|_| is_final) {
-        key.note_reply();
+    let is_answered = replies.as_ref().err().is_none_or(|error| error.code() == Code::Refused);
+    if let Some(key) = step_key.filter(|_| is_answered) {
+        key.note_reply(replies.is_err());
     }
     replies
 }

@@ -155,3 +155,40 @@ async fn second_call_to_a_guard_is_refused() {
     let Saga::Compensated { cause, .. } = ending else { panic!("{ending:?}") };
     assert!(cause.contains("only one call of a step"), "{cause}");
 }
+
+#[derive(Clone, Serialize, Deserialize)]
+struct TopUp {}
+
+#[saga(version = 1)]
+impl TopUp {
+    #[step(pivot)]
+    async fn lock(&self, _cx: &SagaCx) -> StepOutcome<()> {
+        StepOutcome::Done(())
+    }
+
+    /// Repeats a refused command itself. The first attempt loses its result.
+    #[step(retriable, retry(backoff = "1ms..5ms"))]
+    async fn settle(&self, cx: &SagaCx) -> StepOutcome<()> {
+        let Bar { tabs, attempts } = cx.get::<Bar>();
+        while tabs.at("ada").settle(1).await.unwrap().is_err() {
+            tabs.at("ada").charge(10).await.unwrap();
+        }
+        if attempts.fetch_add(1, SeqCst) == 0 {
+            StepOutcome::Unknown
+        } else {
+            StepOutcome::Done(())
+        }
+    }
+}
+
+// Goal: a refused command that succeeds when the step repeats it does not run in the next attempt.
+#[tokio::test]
+async fn own_repeat_of_a_refused_call_counts_once() {
+    let cluster = MemoryCluster::start(1).unwrap();
+    let node = &cluster.nodes()[0];
+    let tabs = node.family::<Tab>("tabs").await.unwrap();
+    let bar = Bar { tabs: tabs.clone(), attempts: Arc::default() };
+    let sagas = node.sagas("top-ups").with(bar).register::<TopUp>().await.unwrap();
+    sagas.start(TopUp {}).await.unwrap().wait().await.unwrap();
+    assert_eq!(tabs.at("ada").charge(0).await, Ok(9));
+}

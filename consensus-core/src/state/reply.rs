@@ -16,7 +16,7 @@ use crate::{
 pub const REPLY_BYTES_MAX: usize = 2 << 20;
 
 /// The beginning of an encoded `Err`.
-pub(super) const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
+pub const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
 
 /// The result of a committed command or a query: the encoded reply, or the reason why there is
 /// none.

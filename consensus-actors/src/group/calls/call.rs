@@ -17,6 +17,7 @@ use consensus_core::{
     client::{Answered, Ask, CallError},
     effects::{EffectCommand, EffectQuery},
     eventual::SessionToken,
+    internal::ERROR_PREFIX,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -467,9 +468,9 @@ impl<R: DeserializeOwned, K> Future for Calling<R, K> {
         let answer = ready!(Pin::new(answered).poll(cx));
         let answer = answer.unwrap_or_else(|_| Err(Error::stopping(Outcome::Unknown)));
         if let Some(key) = self.step_key.take()
-            && answer.is_ok()
+            && let Ok(answer) = &answer
         {
-            key.note_reply();
+            key.note_reply(answer.reply.starts_with(ERROR_PREFIX));
         }
         Poll::Ready(answer.and_then(|answer| decode(&answer.reply)))
     }
@@ -492,7 +493,7 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithToken<
             let step_key = call.add_step_key();
             let Answer { reply, token, .. } = call.encoded_answer().await?;
             if let Some(key) = step_key {
-                key.note_reply();
+                key.note_reply(reply.starts_with(ERROR_PREFIX));
             }
             Ok((decode(&reply)?, token.ok_or_else(Error::without_token)?))
         })

@@ -43,7 +43,7 @@ struct Attempt {
 #[derive(Default)]
 struct Numbers {
     highest: u32,
-    /// Those of the calls that have ended without a reply.
+    /// Those of the calls that have ended without a final reply.
     unanswered: BTreeSet<u32>,
 }
 
@@ -166,9 +166,12 @@ impl StepKey {
         Ok(Some(Box::new(key)))
     }
 
-    /// Notes that the call has its reply. An equal call after it is a new one.
-    pub(crate) fn note_reply(mut self) {
-        self.number = None;
+    /// Notes that the call has its reply. If that is final, an equal call after it is a new one.
+    pub(crate) fn note_reply(mut self, is_refusal: bool) {
+        let runs_again = is_refusal && self.text.ends_with(UNTIL_DONE.as_bytes());
+        if !runs_again {
+            self.number = None;
+        }
     }
 }
 
