@@ -99,7 +99,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "A saga of {{ $labels.group }} keeps repeating a request; `saga list` says why"
+          summary: "A saga of {{ $labels.group }} keeps repeating a request; `saga list` finds it, and `saga show` says why"
           runbook: docs/sagas.md#failures
       - alert: RunStuck
         expr: consensus_runs_stuck > 0

@@ -111,7 +111,8 @@ class Alerts(Case):
         self.assertIn("admin: no service", str(second.get(f"/v1/sagas/orders/{saga}")))
         saga = first.tell("notify")
         expect("SagaFailing")
-        self.assertIn("the key has expired", first.cli("saga", "list", "orders"))
+        self.assertIn(saga, first.cli("saga", "list", "orders"))
+        self.assertIn("the key has expired", first.cli("saga", "show", "orders", saga))
         first.cli("saga", "abandon", "orders", saga, "--reason=no key")
 
         first.cli("workflow", "start", "shipments", "empty", '{"parcels":0}')
