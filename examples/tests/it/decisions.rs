@@ -14,9 +14,9 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{Cluster, serve},
+    cluster::{Cluster, TIME_LIMIT, serve},
     http::{self, Http},
-    process::{counter_command, run as run_to_end},
+    process::{counter_command, eventually, run as run_to_end},
 };
 
 /// Defines tests that run with both protocols.
@@ -77,9 +77,9 @@ fn propose(
 
 // Goal: each name has a single value in all answers, although nodes are killed all the time. After
 // all nodes were killed at once, all return the same values.
-// Method: three clients propose on all nodes, with a new name ten times a second. Meanwhile the
-// nodes are killed and restarted one after another: ten times, and more often on a machine that is
-// too slow to decide twenty names in that time.
+// Method: three clients propose on all nodes. Ten times, a node is killed while they propose under a
+// new name, and is restarted. Two names are decided between the kills, since a slow machine could
+// otherwise be without a majority all the time.
 fn decisions_survive_kills(protocol: &'static str) {
     let mut cluster = Cluster::start_deciding_by(3, protocol);
     let name = Arc::new(AtomicU64::new(1));
@@ -94,13 +94,18 @@ fn decisions_survive_kills(protocol: &'static str) {
             thread::spawn(move || propose(&nodes, client, &name, &answered, &stop))
         })
         .collect();
-    let too_few = || answered.lock().expect("no client panics").len() < 20;
-    for round in (0..50).take_while(|round| *round < 10 || too_few()) {
-        let victim = round % 3 + 1;
-        for _ in 0..4 {
-            thread::sleep(Duration::from_millis(100));
-            name.fetch_add(1, Ordering::Relaxed);
+    let next_name = || name.fetch_add(1, Ordering::Relaxed) + 1;
+    for round in 0..10 {
+        for _ in 0..2 {
+            let name = next_name();
+            eventually(&format!("name {name} is decided"), TIME_LIMIT, || {
+                answered.lock().expect("no client panics").contains(&name).then_some(())
+            });
         }
+        let victim = round % 3 + 1;
+        next_name();
+        // So each kill comes at another moment of the decision.
+        thread::sleep(Duration::from_millis(round));
         cluster.kill(victim);
         thread::sleep(Duration::from_millis(200));
         cluster.start_node(victim);
