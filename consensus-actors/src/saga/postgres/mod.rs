@@ -70,7 +70,7 @@ use consensus_core::saga::{self as core, Admission, Answer, Op, Request, Retry};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
 pub use tokio_postgres;
-use tokio_postgres::{Client, IsolationLevel, Transaction};
+use tokio_postgres::{Client, IsolationLevel, Transaction, error::SqlState};
 
 use self::tables::{StatementError, Tables};
 pub use self::{
@@ -274,14 +274,17 @@ impl Barrier {
         let began = Instant::now();
         let client = connection.begin_step();
         let mut conflicts = 0;
+        let mut unrecorded = None;
         let result = loop {
-            match self.try_once(client, of, effect.clone()).await {
+            match self.try_once(client, of, effect.clone(), &mut unrecorded).await {
+                Ok(None) => {}
                 Err(error) if error.is_conflict() && began.elapsed() < self.limits.lock_timeout => {
                     conflicts += 1;
                     let drawn = getrandom::u64().unwrap_or_default();
                     sleep(AFTER_CONFLICT.pause(conflicts, drawn)).await;
                 }
-                result => break result,
+                Ok(Some(reply)) => break Ok(reply),
+                Err(error) => break Err(error),
             }
         };
         connection.end_step(result.as_ref().err());
@@ -291,12 +294,17 @@ impl Barrier {
         result
     }
 
+    /// Runs the transaction of a request. Returns `None` if the effect has ended that itself.
+    ///
+    /// Its later statements were then committed one by one, so it must not run again. Its answer is
+    /// left in `unrecorded`, and the next call only records that.
     async fn try_once<T, F>(
         &self,
         client: &mut Client,
         of: Request,
         effect: F,
-    ) -> Result<Guarded<T>, Error>
+        unrecorded: &mut Option<Answer>,
+    ) -> Result<Option<Guarded<T>>, Error>
     where
         T: Serialize + DeserializeOwned,
         F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort>,
@@ -325,31 +333,45 @@ impl Barrier {
             Admission::Replay(answer) => {
                 // The standbys may lack the first commit. They have it if they have this one.
                 self.commit_step(transaction, &memory, of).await?;
-                return Ok(replayed(of.key.op, answer));
+                return Ok(Some(replayed(of.key.op, answer)));
             }
             Admission::Busy | Admission::Sealed | Admission::Stale { .. } => {
-                return Ok(Guarded::Refused);
+                return Ok(Some(Guarded::Refused));
             }
         };
+        if let Some(answer) = unrecorded.clone() {
+            memory.finish(of, Some(answer.clone()));
+            self.commit_step(transaction, &memory, of).await?;
+            return Ok(Some(replayed(of.key.op, answer)));
+        }
         let point = transaction.transaction().await;
         let mut point = point.map_err(|error| self.to_error(error))?;
-        let (answer, reply) = match effect(&mut point, output).await {
+        let (answer, reply, left) = match effect(&mut point, output).await {
             Ok(value) => {
                 let answer = Answer::Done(encode_output(&value)?);
-                point.commit().await.map_err(Error::Database)?;
-                (answer, Guarded::Done(value))
+                (answer, Guarded::Done(value), point.commit().await)
             }
             Err(Abort::Rejected(cause)) => {
-                point.rollback().await.map_err(Error::Database)?;
                 let answer = Answer::Rejected(truncate_cause(&cause));
-                (answer.clone(), replayed(of.key.op, answer))
+                (answer.clone(), replayed(of.key.op, answer), point.rollback().await)
             }
             Err(Abort::Failed(error)) => return Err(error),
         };
+        let code = left.as_ref().err().and_then(tokio_postgres::Error::code);
+        if code == Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) {
+            tracing::error!(
+                step = %of.key,
+                "the closure of a barrier has run ROLLBACK, so a crash could repeat its later \
+                 statements; use a savepoint, or return Err(Abort::rejected(..))"
+            );
+            *unrecorded = Some(answer);
+            return Ok(None);
+        }
+        left.map_err(Error::Database)?;
         memory.finish(of, Some(answer));
         self.commit_step(transaction, &memory, of).await?;
         self.delete_ended(client, of, heard).await;
-        Ok(reply)
+        Ok(Some(reply))
     }
 
     async fn begin<'a>(
@@ -417,11 +439,14 @@ impl Barrier {
         memory: &core::Barrier,
         of: Request,
     ) -> Result<(), Error> {
-        transaction.batch_execute(AFTER_EFFECT).await.map_err(Error::Database)?;
-        if let Some(row) = memory.row(of) {
-            let noted = self.tables.update_step(&transaction, of, row).await;
-            noted.map_err(|error| self.to_error(error))?;
-        }
+        let update_step = async {
+            let Some(row) = memory.row(of) else { return Ok(()) };
+            self.tables.update_step(&transaction, of, row).await
+        };
+        let (unshielded, noted) =
+            tokio::join!(biased; transaction.batch_execute(AFTER_EFFECT), update_step);
+        unshielded.map_err(Error::Database)?;
+        noted.map_err(|error| self.to_error(error))?;
         commit_durably(transaction).await
     }
 
