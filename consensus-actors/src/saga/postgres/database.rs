@@ -3,7 +3,10 @@
 use std::{
     fmt,
     ops::{Deref, DerefMut},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -25,6 +28,8 @@ const CONNECTIONS: usize = 20;
 /// How long a caller waits for a connection that another one uses.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
+static NEXT_DATABASE_ID: AtomicU64 = AtomicU64::new(0);
+
 /// A pool of connections to a database, as a connection string of libpq describes it.
 ///
 /// Unlike [`tokio_postgres::connect`], it has libpq's options and TLS, and turns to the next host if
@@ -33,13 +38,16 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct Database(Pool<Opener>);
 
 #[derive(Clone)]
-struct Opener(Arc<Dialer>);
+struct Opener {
+    dialer: Arc<Dialer>,
+    database_id: u64,
+}
 
 impl Open for Opener {
     type Error = String;
 
     async fn open(&self) -> Result<Session, String> {
-        self.0.connect(None).await
+        self.dialer.connect(None).await
     }
 }
 
@@ -91,7 +99,8 @@ impl Database {
         let mut options = Options::parse(connection_string).map_err(invalid)?;
         change(&mut options.config);
         let dialer = Dialer::new(options, None).map_err(invalid)?;
-        Ok(Self(Pool::new(Opener(dialer), CONNECTIONS)))
+        let database_id = NEXT_DATABASE_ID.fetch_add(1, Relaxed);
+        Ok(Self(Pool::new(Opener { dialer, database_id }, CONNECTIONS)))
     }
 
     /// Sets how many connections may be open at once, 20 by default.
@@ -106,7 +115,7 @@ impl Database {
     /// # Errors
     /// [`Error::Unreachable`] if no host accepts the connection, or if none becomes free.
     pub async fn connect(&self) -> Result<Connection, Error> {
-        let time_limit = self.0.opener().0.search_time().saturating_add(WAIT_MAX);
+        let time_limit = self.0.opener().dialer.search_time().saturating_add(WAIT_MAX);
         let Ok(lease) = timeout(time_limit, self.0.connection()).await else {
             let reason = "all connections are in use; drop each after its step, or allow more with \
                           Database::connections";
@@ -119,8 +128,8 @@ impl Database {
 
 impl Connection {
     /// Returns a number that tells its [`Database`] from the others of this process.
-    pub(super) fn database_id(&self) -> usize {
-        Arc::as_ptr(&self.pool.opener().0).addr()
+    pub(super) fn database_id(&self) -> u64 {
+        self.pool.opener().database_id
     }
 
     /// Notes that a call of a barrier begins. If it is dropped, the server may hang.
