@@ -17,6 +17,7 @@ use consensus_actors::{
         HttpResponse, Method, Next, ServiceRequest, ServiceResponse, StatusCode, from_fn, web,
     },
     prelude::*,
+    workflow::{Flow, Run, Stop, Workflow},
 };
 use tempfile::TempDir;
 
@@ -460,6 +461,18 @@ const OPEN_REPORTS: [&str; 9] = [
     "/v1/groups/{group}/snapshots",
 ];
 
+#[derive(Serialize, Deserialize, Deterministic)]
+struct Errand {}
+
+impl Workflow for Errand {
+    type Output = ();
+    type Services = ();
+
+    async fn run(&self, _: &mut Flow, (): &()) -> Result<(), Stop> {
+        Ok(())
+    }
+}
+
 // Goal: no route slips past the rule. Each is for operators, is a known report, or is refused by a
 // rule that refuses everything.
 // Method: request each route in the manual's list, which another test keeps complete.
@@ -469,6 +482,8 @@ async fn rule_sees_each_route() {
     served.node.authorize(|_| false);
     served.node.family::<Till>("tills").groups(1).await.unwrap();
     served.node.host::<Vault>("vault").await.unwrap();
+    let errands = served.node.family::<Run<Errand>>("errands").groups(1).await.unwrap();
+    served.node.workflow(&errands, ()).unwrap();
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/http.md"));
     let mut refused = 0;
     for row in page.unwrap().lines() {
@@ -482,13 +497,20 @@ async fn rule_sees_each_route() {
             assert!(role == "operate" || OPEN_REPORTS.contains(&&*path), "{request}");
             continue;
         }
-        // Other tests have the reports that hide keys, and the runs of workflows.
-        if seen.contains("to show keys") || path.contains("/runs/") || path.ends_with("/result") {
+        // Other tests have the reports that hide keys.
+        if seen.contains("to show keys") {
             continue;
         }
         let has_keys =
             ["/keys", "/scan", "/indexes", "/batch"].iter().any(|part| path.contains(part));
-        let mut filled = path.replace("{group}", if has_keys { "tills" } else { "vault" });
+        let group = if path.contains("/runs/") || path.ends_with("/result") {
+            "errands"
+        } else if has_keys {
+            "tills"
+        } else {
+            "vault"
+        };
+        let mut filled = path.replace("{group}", group);
         for (placeholder, value) in [
             ("{key}", "a"),
             ("{name}", "cents"),
@@ -517,5 +539,5 @@ async fn rule_sees_each_route() {
         assert_eq!(status, 403, "{request}");
         refused += 1;
     }
-    assert!(refused >= 28, "the list has only {refused} such routes");
+    assert!(refused >= 31, "the list has only {refused} such routes");
 }
