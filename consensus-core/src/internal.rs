@@ -50,7 +50,7 @@ pub use crate::{
             export::{ExportedState, SavedHead},
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
-            keyed_commands::UNTIL_DONE,
+            keyed_commands::{UNTIL_DONE, repeats_until_done},
             repair::{REPAIRS_FROM, RepairStep},
             stored::{
                 head::deleted_bytes,
@@ -58,7 +58,7 @@ pub use crate::{
                 upkeep::StaleRows,
             },
         },
-        reply::ERROR_PREFIX,
+        reply::is_encoded_error,
         scan::has_spent_read_budget,
         spans::invariants::check_hand_over,
         state_machine::FailedParts,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, WallTime,
     client::Ask,
-    internal::{UNTIL_DONE, scoped_key},
+    internal::{repeats_until_done, scoped_key},
     operation_name,
     replica::with_key_of,
     sorted::SortedMap,
@@ -182,8 +182,7 @@ impl Plan {
         default_home: Arc<dyn CallSink>,
     ) -> Result<Self> {
         let count = calls.len();
-        let is_refusal_final =
-            key.as_ref().is_none_or(|key| !key.text.ends_with(UNTIL_DONE.as_bytes()));
+        let is_refusal_final = key.as_ref().is_none_or(|key| !repeats_until_done(&key.text));
         let fence = Fence::current().or_else(|| fence_of_clients(&*default_home, &calls));
         let key = key.map(|key| (key, digest(&calls, true)));
         let scoped_key = match &key {

@@ -8,7 +8,7 @@ use std::sync::{
 use consensus_actors::{
     Family, MemoryCluster,
     prelude::*,
-    saga::{Guard, Guarded, Request, Saga, SagaCx, StepOutcome, Undo},
+    saga::{Guard, Guarded, Request, Saga, SagaCx, SagaDefinition, Sagas, StepOutcome, Undo},
 };
 use futures_util::FutureExt;
 
@@ -44,6 +44,15 @@ struct Bar {
     attempts: Arc<AtomicU32>,
 }
 
+async fn start<S: SagaDefinition>() -> (MemoryCluster, Family<Tab>, Sagas) {
+    let cluster = MemoryCluster::start(1).unwrap();
+    let node = &cluster.nodes()[0];
+    let tabs = node.family::<Tab>("tabs").await.unwrap();
+    let bar = Bar { tabs: tabs.clone(), attempts: Arc::default() };
+    let sagas = node.sagas("evenings").with(bar).register::<S>().await.unwrap();
+    (cluster, tabs, sagas)
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 struct Round {
     cents: u32,
@@ -77,10 +86,7 @@ impl Round {
 // Equal calls of one step, and those of another saga, all take effect.
 #[tokio::test]
 async fn calls_of_a_repeated_step_take_effect_once() {
-    let cluster = MemoryCluster::start(1).unwrap();
-    let node = &cluster.nodes()[0];
-    let bar = Bar { tabs: node.family("tabs").await.unwrap(), attempts: Arc::default() };
-    let sagas = node.sagas("rounds").with(bar).register::<Round>().await.unwrap();
+    let (_cluster, _, sagas) = start::<Round>().await;
     for replies in [[5, 10, 5, 10], [15, 20, 15, 20]] {
         let run = sagas.start(Round { cents: 5 }).await.unwrap();
         assert_eq!(run.wait().await.unwrap(), Saga::Completed(replies));
@@ -118,10 +124,7 @@ impl Closing {
 // Goal: after a rejection, only the calls that were refused take effect again.
 #[tokio::test]
 async fn next_round_repeats_only_refused_calls() {
-    let cluster = MemoryCluster::start(1).unwrap();
-    let node = &cluster.nodes()[0];
-    let bar = Bar { tabs: node.family("tabs").await.unwrap(), attempts: Arc::default() };
-    let sagas = node.sagas("closings").with(bar).register::<Closing>().await.unwrap();
+    let (_cluster, _, sagas) = start::<Closing>().await;
     let run = sagas.start(Closing {}).await.unwrap();
     let ending = tokio::time::timeout(std::time::Duration::from_secs(30), run.wait()).await;
     assert_eq!(ending.unwrap().unwrap(), Saga::Completed(52));
@@ -147,10 +150,7 @@ impl Twice {
 // Goal: a second call to a guard is not taken for a repeat, and the saga's ending says why.
 #[tokio::test]
 async fn second_call_to_a_guard_is_refused() {
-    let cluster = MemoryCluster::start(1).unwrap();
-    let node = &cluster.nodes()[0];
-    let bar = Bar { tabs: node.family("tabs").await.unwrap(), attempts: Arc::default() };
-    let sagas = node.sagas("twice").with(bar).register::<Twice>().await.unwrap();
+    let (_cluster, _, sagas) = start::<Twice>().await;
     let ending = sagas.start(Twice {}).await.unwrap().wait().await.unwrap();
     let Saga::Compensated { cause, .. } = ending else { panic!("{ending:?}") };
     assert!(cause.contains("only one call of a step"), "{cause}");
@@ -184,11 +184,7 @@ impl TopUp {
 // Goal: a refused command that succeeds when the step repeats it does not run in the next attempt.
 #[tokio::test]
 async fn own_repeat_of_a_refused_call_counts_once() {
-    let cluster = MemoryCluster::start(1).unwrap();
-    let node = &cluster.nodes()[0];
-    let tabs = node.family::<Tab>("tabs").await.unwrap();
-    let bar = Bar { tabs: tabs.clone(), attempts: Arc::default() };
-    let sagas = node.sagas("top-ups").with(bar).register::<TopUp>().await.unwrap();
+    let (_cluster, tabs, sagas) = start::<TopUp>().await;
     sagas.start(TopUp {}).await.unwrap().wait().await.unwrap();
     assert_eq!(tabs.at("ada").charge(0).await, Ok(9));
 }

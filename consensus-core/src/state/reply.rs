@@ -15,8 +15,11 @@ use crate::{
 /// has received it.
 pub const REPLY_BYTES_MAX: usize = 2 << 20;
 
-/// The beginning of an encoded `Err`.
-pub const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
+/// Returns whether an encoded reply is an `Err`.
+#[inline]
+pub fn is_encoded_error(reply: &[u8]) -> bool {
+    reply.starts_with(b"\x81\xa3Err")
+}
 
 /// The result of a committed command or a query: the encoded reply, or the reason why there is
 /// none.

@@ -17,7 +17,7 @@ use consensus_core::{
     client::{Answered, Ask, CallError},
     effects::{EffectCommand, EffectQuery},
     eventual::SessionToken,
-    internal::ERROR_PREFIX,
+    internal::is_encoded_error,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -470,7 +470,7 @@ impl<R: DeserializeOwned, K> Future for Calling<R, K> {
         if let Some(key) = self.step_key.take()
             && let Ok(answer) = &answer
         {
-            key.note_reply(answer.reply.starts_with(ERROR_PREFIX));
+            key.note_reply(is_encoded_error(&answer.reply));
         }
         Poll::Ready(answer.and_then(|answer| decode(&answer.reply)))
     }
@@ -493,7 +493,7 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithToken<
             let step_key = call.add_step_key();
             let Answer { reply, token, .. } = call.encoded_answer().await?;
             if let Some(key) = step_key {
-                key.note_reply(reply.starts_with(ERROR_PREFIX));
+                key.note_reply(is_encoded_error(&reply));
             }
             Ok((decode(&reply)?, token.ok_or_else(Error::without_token)?))
         })

@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     client::Ask,
-    internal::UNTIL_DONE,
+    internal::{UNTIL_DONE, repeats_until_done},
     saga::{EffectKey, Request},
 };
 use twox_hash::XxHash3_128;
@@ -168,7 +168,7 @@ impl StepKey {
 
     /// Notes that the call has its reply. If that is final, an equal call after it is a new one.
     pub(crate) fn note_reply(mut self, is_refusal: bool) {
-        let runs_again = is_refusal && self.text.ends_with(UNTIL_DONE.as_bytes());
+        let runs_again = is_refusal && repeats_until_done(&self.text);
         if !runs_again {
             self.number = None;
         }

@@ -11,6 +11,7 @@ use std::{
 
 use consensus_core::{
     GroupId, Index, WallTime,
+    internal::is_encoded_error,
     msgpack::read_value,
     replica::{AnyState, Cause, Observed, Rejection, key_and_operation},
 };
@@ -22,9 +23,6 @@ use crate::{
     replicated::simulate::describe,
     testing::simulator::{panics, platform::current_node},
 };
-
-/// The beginning of an encoded `Err`.
-const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
 
 const COMMAND_RULE: &str = "A command must be deterministic, and may change its behaviour only by \
     `cx.version()`. A state must be restored from a snapshot as it was saved.";
@@ -164,7 +162,7 @@ impl World {
             self.fail(&panic.place, message, Some(subject.clone()));
         }
         let is_refused = match observed.reply {
-            Ok(reply) => reply.starts_with(ERROR_PREFIX),
+            Ok(reply) => is_encoded_error(reply),
             // Such a command is tried again.
             Err(rejection) => rejection != Rejection::NotYet,
         };

@@ -267,8 +267,7 @@ impl Tables {
             *known = upto.max(*known);
         }
         for (singleton, token) in tokens {
-            let highest = self.numbers.tokens.entry(singleton).or_default();
-            *highest = token.max(*highest);
+            self.raise_token(singleton, token);
         }
         self.adopt_marks(span, numbers.marks);
         let bounds =

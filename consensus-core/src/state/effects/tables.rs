@@ -145,9 +145,14 @@ impl Tables {
     pub(crate) fn admit_token(&mut self, group: GroupId, singleton: &str, token: u64) -> bool {
         // The control character keeps it apart from the names of this group's own singletons.
         let name = format!("\0{:x} {singleton}", group.0);
-        let highest = self.numbers.tokens.entry(name).or_default();
+        self.raise_token(name, token) == token
+    }
+
+    /// Notes a token of a singleton, and returns the highest one that is known.
+    pub(super) fn raise_token(&mut self, singleton: String, token: u64) -> u64 {
+        let highest = self.numbers.tokens.entry(singleton).or_default();
         *highest = token.max(*highest);
-        *highest == token
+        *highest
     }
 
     /// Gives each effect of a finished command the next revision, and applies it to its table. It

@@ -10,7 +10,7 @@ use twox_hash::XxHash3_64;
 use super::{AddedField, Build, ValueHasher, hashing::mix};
 use crate::state::{
     items::{Item, Kind},
-    reply::ERROR_PREFIX,
+    reply::is_encoded_error,
 };
 
 /// The results of the entries since the last receipt.
@@ -37,7 +37,7 @@ impl Unconfirmed {
 
     /// Adds the reply to a call. All failures count as equal, so a release may reword its errors.
     pub(crate) fn add_reply(&mut self, call: &[u8], reply: Option<&[u8]>, added: &[AddedField]) {
-        let success = reply.filter(|reply| !reply.starts_with(ERROR_PREFIX));
+        let success = reply.filter(|reply| !is_encoded_error(reply));
         let hash = success.and_then(|reply| ValueHasher::new(added).hash(reply));
         self.replies = self.replies.wrapping_add(mix(XxHash3_64::oneshot(call), hash.unwrap_or(0)));
     }

@@ -22,7 +22,7 @@ use crate::{
         },
         items::{Arrival, Collected, EXAMINED_MAX},
         parts::Key,
-        reply::ERROR_PREFIX,
+        reply::is_encoded_error,
         request::{split_key, with_key},
         spans,
         state_machine::{Cx, operation_name},
@@ -518,7 +518,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 /// long, or no bytes if there is no reply, as after a panic. `None` if the command has succeeded.
 fn refusal_in(reply: Reply) -> Option<Bytes> {
     match reply {
-        Ok(reply) if !reply.starts_with(ERROR_PREFIX) => None,
+        Ok(reply) if !is_encoded_error(&reply) => None,
         Err(Rejection::ReplyDropped) => None,
         Ok(reply) if reply.len() <= REFUSAL_BYTES_MAX => Some(reply),
         Ok(_) | Err(Rejection::ReplyTooLarge) => {

@@ -6,7 +6,7 @@ use super::{
     AnyState, KEYS_STAY_FROM, Rejection, Replica, Reply,
     keys::{KeyUsage, SCOPED_KEYS_FROM, earlier, scoped_to_state},
 };
-use crate::state::reply::ERROR_PREFIX;
+use crate::state::reply::is_encoded_error;
 use crate::{
     base::{hash::keyed_digest, time::WallTime},
     state::{
@@ -20,6 +20,11 @@ use crate::{
 /// The ending of an idempotency key under which only a success is final. Sagas use it for the calls
 /// of a step that they repeat after a rejection.
 pub const UNTIL_DONE: &str = "-until-done-5f3c";
+
+/// Returns whether a call with this idempotency key runs again after a refusal.
+pub fn repeats_until_done(key: &[u8]) -> bool {
+    key.ends_with(UNTIL_DONE.as_bytes())
+}
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns how long the group keeps an idempotency key.
@@ -79,7 +84,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if matches!(reply, Err(Rejection::Locked | Rejection::Fenced | Rejection::NotYet)) {
             return reply;
         }
-        if key.ends_with(UNTIL_DONE.as_bytes()) && self.versions.undoes_failures() {
+        if repeats_until_done(&key) && self.versions.undoes_failures() {
             // This reply replaces that of an earlier failure.
             self.keys.forget(&key);
         }
@@ -119,10 +124,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn first_reply(&self, key: &[u8], digest: u128, command: &[u8]) -> Option<Reply> {
         let reply = self.keys.find_reply(key, digest)?;
         let has_failed = match &reply {
-            Ok(reply) => reply.starts_with(ERROR_PREFIX),
+            Ok(reply) => is_encoded_error(reply),
             Err(rejection) => *rejection == Rejection::Panicked,
         };
-        if has_failed && key.ends_with(UNTIL_DONE.as_bytes()) && self.versions.undoes_failures() {
+        if has_failed && repeats_until_done(key) && self.versions.undoes_failures() {
             return None;
         }
         if reply != Err(Rejection::KeyReused) || self.versions.framework < SCOPED_KEYS_FROM {

@@ -92,7 +92,7 @@ impl Serializer for OnlyErrors {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::reply::ERROR_PREFIX;
+    use crate::state::reply::is_encoded_error;
 
     #[derive(Serialize)]
     struct Wrapped(Result<u8, u8>);
@@ -106,7 +106,7 @@ mod tests {
     #[track_caller]
     fn check(reply: impl Serialize, is_expected: bool) {
         assert_eq!(is_error(&reply), is_expected);
-        assert_eq!(rmp_serde::to_vec_named(&reply).unwrap().starts_with(ERROR_PREFIX), is_expected);
+        assert_eq!(is_encoded_error(&rmp_serde::to_vec_named(&reply).unwrap()), is_expected);
     }
 
     // Goal: a wrapped error is undone, since it becomes a dead letter. Otherwise the retry of the
