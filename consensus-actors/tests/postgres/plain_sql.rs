@@ -80,26 +80,20 @@ async fn commit_in_a_step_fails() {
     assert!(error.to_string().contains("leave out COMMIT"), "{error}");
 }
 
-// Goal: what a step writes after its own ROLLBACK is written once, however often it is requested.
+// Goal: nor can it write after a ROLLBACK, or report success after a COMMIT that has failed.
 #[tokio::test]
-async fn statements_after_a_rollback_run_once() {
+async fn step_that_ends_its_transaction_changes_nothing() {
     let Some(database) = TestDatabase::open().await else { return };
-    for _ in 0..2 {
+    for ending in ["ROLLBACK", "ROLLBACK AND CHAIN", "COMMIT"] {
         let mut client = database.client().await;
         let step = database.barrier.act(&mut client, request(Op::Action), async |db| {
-            db.batch_execute("ROLLBACK").await?;
+            db.batch_execute(ending).await.ok();
             insert_trace(db).await
         });
-        assert_eq!(step.await.unwrap(), done());
+        let error = step.await.unwrap_err();
+        assert_eq!(database.count_traces("done").await, 0, "{ending}");
+        assert!(error.to_string().contains("leave out COMMIT and ROLLBACK"), "{ending}: {error}");
     }
-    assert_eq!(database.count_traces("done").await, 1);
-
-    let mut client = database.client().await;
-    let step = database.barrier.act(&mut client, of_saga(request(Op::Action), 8), async |db| {
-        db.batch_execute("ROLLBACK").await?;
-        Err::<(), _>(Abort::rejected("none left"))
-    });
-    assert!(matches!(step.await, Ok(Guarded::Rejected(_))));
 }
 
 // Goal: a conflict is repeated, even if the step takes each error of the database for a refusal.

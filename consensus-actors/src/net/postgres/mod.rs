@@ -11,6 +11,7 @@ mod pool;
 mod servers;
 mod session;
 mod tls;
+mod transaction_watch;
 
 use std::{
     error::Error as _,

@@ -7,7 +7,6 @@ use std::{
 
 use deadpool::managed::{self, Manager, Metrics, Object, PoolError, QueueMode};
 use futures_util::FutureExt;
-use tokio_postgres::Client;
 
 use super::Session;
 
@@ -110,15 +109,15 @@ impl<O: Open> Lease<O> {
 }
 
 impl<O: Open> Deref for Lease<O> {
-    type Target = Client;
+    type Target = Session;
 
-    fn deref(&self) -> &Client {
+    fn deref(&self) -> &Session {
         self.0.as_ref().expect("it is not given back yet")
     }
 }
 
 impl<O: Open> DerefMut for Lease<O> {
-    fn deref_mut(&mut self) -> &mut Client {
+    fn deref_mut(&mut self) -> &mut Session {
         self.0.as_mut().expect("it is not given back yet")
     }
 }

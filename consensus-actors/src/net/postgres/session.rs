@@ -4,6 +4,7 @@ use std::{
     future::poll_fn,
     ops::{Deref, DerefMut},
     pin::pin,
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -20,6 +21,7 @@ use tokio_postgres::{
     tls::{MakeTlsConnect, TlsConnect},
 };
 
+use super::transaction_watch::{MARK, TransactionWatch};
 use crate::base::{postgres::StandbyMutant, runtime::spawn_on};
 
 /// How long a dropped connection may take to end its session properly. If it takes longer, a statement
@@ -36,8 +38,15 @@ const CANCEL_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// commit returns an error.
 pub(crate) struct Session {
     client: Client,
+    watch: TransactionWatch,
     /// Its drop ends the task of the socket.
     _in_use: oneshot::Sender<()>,
+}
+
+impl Session {
+    pub(crate) fn transaction_watch(&self) -> TransactionWatch {
+        self.watch.clone()
+    }
 }
 
 impl Deref for Session {
@@ -77,8 +86,10 @@ where
             };
             let token = client.cancel_token();
             let tls = self.clone();
+            let watch = TransactionWatch::default();
+            let serving = serve(socket, watch.clone());
             spawn_on(&Handle::current(), async move {
-                let mut serving = pin!(serve(socket));
+                let mut serving = pin!(serving);
                 tokio::select! {
                     biased;
                     () = &mut serving => return,
@@ -87,7 +98,7 @@ where
                 // A pooler passes the request on only while the socket is open.
                 timeout(CANCEL_TIME_LIMIT, join(token.cancel_query(tls), serving)).await.ok();
             });
-            Ok(Session { client, _in_use: in_use })
+            Ok(Session { client, watch, _in_use: in_use })
         })
     }
 }
@@ -95,8 +106,15 @@ where
 /// Carries out what the client requests. If the connection is lost, the client reports that.
 async fn serve(
     mut socket: tokio_postgres::Connection<Socket, impl AsyncRead + AsyncWrite + Unpin>,
+    watch: TransactionWatch,
 ) {
-    while let Some(Ok(message)) = poll_fn(|cx| socket.poll_message(cx)).await {
+    let mut poll_message = |cx: &mut Context<'_>| {
+        let was_marked = socket.parameter(MARK) == Some("on");
+        let polled = socket.poll_message(cx);
+        let has_transaction_ended = was_marked && socket.parameter(MARK) == Some("off");
+        if has_transaction_ended && watch.disarm() { Poll::Ready(None) } else { polled }
+    };
+    while let Some(Ok(message)) = poll_fn(&mut poll_message).await {
         let AsyncMessage::Notice(notice) = message else { continue };
         if is_about_unconfirmed_commit(&notice) && !StandbyMutant::WarningIgnored.is_back() {
             tracing::warn!(

@@ -133,7 +133,7 @@ impl Connection {
     }
 
     /// Notes that a call of a barrier begins. If it is dropped, the server may hang.
-    pub(super) fn begin_step(&mut self) -> &mut Client {
+    pub(super) fn begin_step(&mut self) -> &mut Session {
         *lock(&self.health) = Health::ServerInDoubt;
         self.lease.as_mut().expect("it is not dropped")
     }

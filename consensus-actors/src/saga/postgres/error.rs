@@ -39,6 +39,12 @@ pub enum Error {
     /// An error that the effect reported.
     #[error("the effect failed and was rolled back: {0}")]
     Effect(#[source] Box<dyn StdError + Send + Sync>),
+    /// The effect has ended the transaction that it was given. Its connection is closed.
+    #[error(
+        "the closure has ended the database's transaction itself; leave out COMMIT and ROLLBACK, \
+         and use a savepoint or return Err(Abort::rejected(..))"
+    )]
+    Ended,
     /// The output of a step cannot be encoded.
     #[error("the output of the step cannot be encoded, so the step was rolled back: {0}")]
     Unencodable(String),
@@ -104,9 +110,11 @@ impl ResponseError for Error {
             | Self::Commit(_)
             | Self::Effect(_)
             | Self::Unreachable(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::NoTables(_) | Self::Unencodable(_) | Self::TooLarge(_) | Self::Odd(_) => {
-                StatusCode::INTERNAL_SERVER_ERROR
-            }
+            Self::NoTables(_)
+            | Self::Ended
+            | Self::Unencodable(_)
+            | Self::TooLarge(_)
+            | Self::Odd(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 

@@ -70,7 +70,7 @@ use consensus_core::saga::{self as core, Admission, Answer, Op, Request, Retry};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
 pub use tokio_postgres;
-use tokio_postgres::{Client, IsolationLevel, Transaction, error::SqlState};
+use tokio_postgres::{Client, IsolationLevel, Transaction};
 
 use self::tables::{StatementError, Tables};
 pub use self::{
@@ -87,6 +87,7 @@ use crate::{
         encoding::{decode, encode},
         step_keys,
     },
+    net::postgres::Session,
 };
 
 /// The number of ended sagas after which their rows are deleted, all at once.
@@ -106,8 +107,10 @@ const AFTER_CONFLICT: Retry =
 /// Protects the row of a step from the effect's own statements.
 ///
 /// A `COMMIT` of the effect would keep its changes without that row. It must first read the cursor,
-/// which fails with the text. The settings are saved because the effect may change them.
+/// which fails with the text. The settings are saved because the effect may change them. The first
+/// statement lets the session's `TransactionWatch` notice a `ROLLBACK`.
 const BEFORE_EFFECT: &str = "\
+    SET LOCAL default_transaction_read_only = on; \
     DECLARE saga_no_commit CURSOR WITH HOLD FOR \
         SELECT ('leave out COMMIT: the barrier commits' || left(random()::text, 0))::int; \
     SELECT set_config('consensus.search_path', current_setting('search_path'), true), \
@@ -212,8 +215,8 @@ impl Barrier {
     /// The changes that `effect` makes in the transaction are committed together with its result.
     /// If `effect` returns [`Abort`], panics or is dropped, its changes are rolled back. With
     /// [`Abort::Rejected`], only the refusal is committed. After a conflict with another
-    /// transaction, a clone of `effect` runs. The connection must not be in a transaction, and a
-    /// `COMMIT` in `effect` fails.
+    /// transaction, a clone of `effect` runs. The connection must not be in a transaction, and
+    /// `effect` must not end the one that it gets.
     ///
     /// # Errors
     /// [`Error`] if the outcome is unknown. The step has to be requested again.
@@ -274,17 +277,14 @@ impl Barrier {
         let began = Instant::now();
         let client = connection.begin_step();
         let mut conflicts = 0;
-        let mut unrecorded = None;
         let result = loop {
-            match self.try_once(client, of, effect.clone(), &mut unrecorded).await {
-                Ok(None) => {}
+            match self.try_once(client, of, effect.clone()).await {
                 Err(error) if error.is_conflict() && began.elapsed() < self.limits.lock_timeout => {
                     conflicts += 1;
                     let drawn = getrandom::u64().unwrap_or_default();
                     sleep(AFTER_CONFLICT.pause(conflicts, drawn)).await;
                 }
-                Ok(Some(reply)) => break Ok(reply),
-                Err(error) => break Err(error),
+                result => break result,
             }
         };
         connection.end_step(result.as_ref().err());
@@ -294,21 +294,17 @@ impl Barrier {
         result
     }
 
-    /// Runs the transaction of a request. Returns `None` if the effect has ended that itself.
-    ///
-    /// Its later statements were then committed one by one, so it must not run again. Its answer is
-    /// left in `unrecorded`, and the next call only records that.
     async fn try_once<T, F>(
         &self,
-        client: &mut Client,
+        client: &mut Session,
         of: Request,
         effect: F,
-        unrecorded: &mut Option<Answer>,
-    ) -> Result<Option<Guarded<T>>, Error>
+    ) -> Result<Guarded<T>, Error>
     where
         T: Serialize + DeserializeOwned,
         F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort>,
     {
+        let watch = client.transaction_watch();
         let mut transaction = self.begin(client, self.isolation_level, self.limits).await?;
         let mut heard = self.read_epoch(&transaction, of).await?;
         if heard.is_none_or(|heard| heard.epoch < of.epoch) {
@@ -333,45 +329,32 @@ impl Barrier {
             Admission::Replay(answer) => {
                 // The standbys may lack the first commit. They have it if they have this one.
                 self.commit_step(transaction, &memory, of).await?;
-                return Ok(Some(replayed(of.key.op, answer)));
+                return Ok(replayed(of.key.op, answer));
             }
             Admission::Busy | Admission::Sealed | Admission::Stale { .. } => {
-                return Ok(Some(Guarded::Refused));
+                return Ok(Guarded::Refused);
             }
         };
-        if let Some(answer) = unrecorded.clone() {
-            memory.finish(of, Some(answer.clone()));
-            self.commit_step(transaction, &memory, of).await?;
-            return Ok(Some(replayed(of.key.op, answer)));
-        }
         let point = transaction.transaction().await;
         let mut point = point.map_err(|error| self.to_error(error))?;
-        let (answer, reply, left) = match effect(&mut point, output).await {
+        let result = watch.during(effect(&mut point, output)).await.ok_or(Error::Ended)?;
+        let (answer, reply) = match result {
             Ok(value) => {
                 let answer = Answer::Done(encode_output(&value)?);
-                (answer, Guarded::Done(value), point.commit().await)
+                point.commit().await.map_err(Error::Database)?;
+                (answer, Guarded::Done(value))
             }
             Err(Abort::Rejected(cause)) => {
+                point.rollback().await.map_err(Error::Database)?;
                 let answer = Answer::Rejected(truncate_cause(&cause));
-                (answer.clone(), replayed(of.key.op, answer), point.rollback().await)
+                (answer.clone(), replayed(of.key.op, answer))
             }
             Err(Abort::Failed(error)) => return Err(error),
         };
-        let code = left.as_ref().err().and_then(tokio_postgres::Error::code);
-        if code == Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) {
-            tracing::error!(
-                step = %of.key,
-                "the closure of a barrier has run ROLLBACK, so a crash could repeat its later \
-                 statements; use a savepoint, or return Err(Abort::rejected(..))"
-            );
-            *unrecorded = Some(answer);
-            return Ok(None);
-        }
-        left.map_err(Error::Database)?;
         memory.finish(of, Some(answer));
         self.commit_step(transaction, &memory, of).await?;
         self.delete_ended(client, of, heard).await;
-        Ok(Some(reply))
+        Ok(reply)
     }
 
     async fn begin<'a>(
