@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
-.PHONY: test verify soak release-check check fix nextest build-tests test-docs test-postgres test-ops \
-	verify-rest verify-tests verify-lints format lint doc book packages deny \
+.PHONY: test verify soak release-check check fix nextest build-tests build-programs test-docs test-postgres test-ops \
+	verify-ops verify-build verify-rest verify-lints format lint doc book packages deny \
 	bench bench-http bench-postgres bench-isolation bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -17,7 +17,7 @@ EVERYTHING := --workspace --features examples/disk,examples/postgres,examples/si
 WHOLE_BUILD := CARGO_INCREMENTAL=0
 # Huge pages save rustc many page faults.
 HUGE_PAGES := MALLOC_CONF=thp:always,metadata_thp:always
-# With the profile of the tests, the lints reuse their macros and build scripts.
+# With the profile of the tests, `make packages` reuses their macros and build scripts.
 LIKE_TESTS := CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false
 BUILD_TESTS := $(WHOLE_BUILD) $(HUGE_PAGES) RUSTC_WRAPPER="$(CURDIR)/.ci/rustc-for-tests" cargo
 RUN_TESTS := $(WHOLE_BUILD) EXAMPLES_ARE_BUILT=1 cargo nextest run $(EVERYTHING) --status-level slow
@@ -27,8 +27,7 @@ test: nextest build-tests
 	$(RUN_TESTS) $(ARGS)
 
 # The second tier, for which `.ci/run` installs the tools.
-verify: format test
-	$(MAKE) verify-rest
+verify: format verify-ops test verify-rest
 
 # The third tier. `make soak ARGS=--help` lists its options.
 soak: nextest build-tests
@@ -54,21 +53,28 @@ nextest:
 # `cargo test` builds an example that has tests only as a test. Those in `ops` also run the programs.
 build-tests:
 	$(BUILD_TESTS) test $(EVERYTHING) --no-run $(BUILD_ARGS)
-	$(BUILD_TESTS) build $(EVERYTHING) --profile test --example auction --example billing --example kv --example queue
+	$(MAKE) build-programs
 
-# What the second tier adds to the first. The tests with processes mostly wait, so the lints run
-# beside them.
-verify-rest: test-docs
-	$(MAKE) --jobs=2 verify-tests verify-lints
+# The integration tests are included because they keep all cores busy while the libraries are built.
+build-programs:
+	$(BUILD_TESTS) build $(EVERYTHING) --profile test --bins --examples --test '*'
 
-# The lints lock cargo's directory, so these tests skip the check that their programs are built.
-verify-tests:
-	$(MAKE) --old-file=build-tests test-postgres
-	$(MAKE) --old-file=build-tests test-ops
+# The unit tests of the actors take minutes to build, on one core. The tests in `ops` use the others.
+verify-ops: build-programs book
+	$(MAKE) --jobs=2 --old-file=build-programs --old-file=book test-ops verify-build
 
 # Without MAKEFLAGS, cargo uses all cores instead of this make's two jobs.
+verify-build:
+	MAKEFLAGS= $(MAKE) build-tests
+
+# The tests with PostgreSQL mostly wait, so the lints run beside them. Those lock cargo's directory,
+# so the tests skip the check that their programs are built.
+verify-rest: test-docs
+	$(MAKE) --jobs=2 --old-file=build-tests test-postgres verify-lints
+
 verify-lints:
-	MAKEFLAGS= $(WHOLE_BUILD) $(HUGE_PAGES) $(LIKE_TESTS) $(MAKE) deny lint packages
+	MAKEFLAGS= $(MAKE) deny lint
+	MAKEFLAGS= $(WHOLE_BUILD) $(HUGE_PAGES) $(LIKE_TESTS) $(MAKE) packages
 
 # nextest does not run the examples in doc comments.
 test-docs: build-tests
@@ -78,18 +84,19 @@ test-postgres: nextest build-tests
 	$(RUN_TESTS) --profile postgres $(ARGS)
 
 # TLS, backups, alerts, browsers, runbooks, and the manual's commands and site.
-test-ops: build-tests book
+test-ops: build-programs book
 	ops/tests/run $(ARGS)
 
 format:
 	cargo fmt --all --check
 
-# `make packages` runs clippy with the features that users get.
-lint:
+# Clippy checks all crates, tests and examples while they are built (`.ci/rustc-for-tests`). Cargo repeats
+# its warnings here, and any of them fails. `make packages` runs clippy with the features that users get.
+lint: build-tests
 	.ci/lint-scripts
 	.ci/check-imports
 	.ci/check-mutants
-	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
+	! $(BUILD_TESTS) test $(EVERYTHING) --no-run --quiet 2>&1 | grep .
 
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres,consensus-actors/simulation,consensus-actors/workflows
