@@ -4,7 +4,10 @@ use std::{
     collections::BTreeMap,
     io::{Read, Write},
     net::TcpStream,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
 };
 
 use consensus_actors::{Family, Sharding, effects::Events, prelude::*};
@@ -134,7 +137,8 @@ async fn tenant_learns_no_foreign_boundary() {
     let address = free_address();
     let builder = Node::builder().found_if_empty().peer(1, &address).http("127.0.0.1:0");
     let node = builder.data(data.path()).start().unwrap();
-    node.authorize(|call| call.is_within("m/"));
+    static MAY_USE_ALL: AtomicBool = AtomicBool::new(false);
+    node.authorize(|call| MAY_USE_ALL.load(SeqCst) || call.is_within("m/"));
     let local = node.family::<Account>("bank").groups(1).sharding(Sharding::Range).await.unwrap();
     let own = ["m/1", "m/2", "m/3"];
     for key in own.iter().chain(&["a/secret", "z/secret"]) {
@@ -162,6 +166,13 @@ async fn tenant_learns_no_foreign_boundary() {
     );
     let sent = String::from_utf8_lossy(&sent.lock().unwrap()).into_owned();
     assert!(sent.contains("m/2") && !sent.contains("secret"));
+
+    // A client that has learned all boundaries still reaches its keys when it may use no others.
+    MAY_USE_ALL.store(true, SeqCst);
+    let bank = connect().await;
+    assert_eq!(bank.scan().keys().await.unwrap().items.len(), 5);
+    MAY_USE_ALL.store(false, SeqCst);
+    assert_eq!(bank.scan().prefix("m/").keys().await.unwrap().items, own);
     node.stop();
 }
 

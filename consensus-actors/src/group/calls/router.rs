@@ -94,6 +94,21 @@ struct Table {
     renewed: Option<Instant>,
     /// In a remote client: the keys of the calls that have failed since then.
     misrouted: BTreeSet<String>,
+    /// In a remote client: whether the last answer had all routes, and not only those of its keys.
+    has_all_routes: bool,
+}
+
+impl Table {
+    /// Returns a table in which the root has all keys.
+    fn new(root: &Sink, layout: Layout) -> Self {
+        Self {
+            routes: Arc::new(Routes::new(layout, root.name())),
+            sinks: [(root.name().to_owned(), Some(Arc::clone(root)))].into(),
+            renewed: None,
+            misrouted: BTreeSet::new(),
+            has_all_routes: false,
+        }
+    }
 }
 
 /// What is needed to send a call again.
@@ -136,12 +151,7 @@ impl Router {
         deadline: Duration,
         connect: Connect,
     ) -> Arc<Self> {
-        let table = Table {
-            routes: Arc::new(Routes::new(layout, root.name())),
-            sinks: [(root.name().to_owned(), Some(Arc::clone(&root)))].into(),
-            renewed: None,
-            misrouted: BTreeSet::new(),
-        };
+        let table = Table::new(&root, layout);
         // `me` lets methods that have only `&self` hand out the router, as each `Part` needs it.
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
@@ -281,11 +291,19 @@ impl Router {
         };
         let keys = self.take_keys_to_route();
         let mut answer = ask(NodeRequest::Routes(region.clone())).await;
-        if answer.as_ref().is_err_and(|error| error.code() == Code::Forbidden) {
+        let is_restricted = answer.as_ref().is_err_and(|error| error.code() == Code::Forbidden);
+        if is_restricted {
             answer = ask(NodeRequest::RoutesNear { region, keys }).await;
         }
         if let Ok(Routes { layout, owners }) = answer {
-            Arc::make_mut(&mut lock(&self.table).routes).layout = layout;
+            let mut table = lock(&self.table);
+            if is_restricted && table.has_all_routes {
+                // The nodes now refuse scans of spans that end at the keys of other callers.
+                *table = Table::new(&self.root, layout);
+            }
+            table.has_all_routes = !is_restricted;
+            Arc::make_mut(&mut table.routes).layout = layout;
+            drop(table);
             for (span, owner) in owners.parts() {
                 self.learn(&span, &owner.name, owner.epoch);
             }
