@@ -35,8 +35,6 @@ SIMULATIONS = [
     ("pbft-seven-nodes", 30, "pbft --profile byzantine --seconds 20 --ops 100 --nodes 7"),
     ("paxos", 500, "paxos --seconds 20 --ops 400"),
     ("fast_paxos", 500, "fast_paxos --seconds 20 --ops 400"),
-    ("saga", 500, "saga --seconds 20 --ops 100"),
-    ("transaction", 500, "transaction --seconds 20 --ops 200"),
     ("eventual", 200, "eventual --seconds 20 --ops 400"),
 ]
 
@@ -49,8 +47,6 @@ HUNTS = [
     "pbft --seconds 20 --ops 100",
     "paxos",
     "fast_paxos",
-    "saga",
-    "transaction",
     "eventual",
 ]
 
@@ -58,7 +54,7 @@ HUNTS = [
 SLOW_TEST_JOBS = 8
 
 # The known bugs of whole nodes are divided among this many jobs.
-NODE_HUNT_JOBS = 24
+NODE_HUNT_JOBS = 8
 
 
 @dataclass(frozen=True)

@@ -132,7 +132,7 @@ fn bad_input_is_refused() {
         (
             &["--protocol", "viewstamps"],
             "[possible values: raft, multi_paxos, pbft, zab, epaxos, eventual, paxos, \
-             fast_paxos, saga, transaction]",
+             fast_paxos]",
         ),
         (&["--protocol", "paxos", "--history", "x"], "--history is for `check`"),
         (
@@ -281,7 +281,7 @@ fn soak_finds_and_shrinks_a_mutant_of_decisions() {
 #[cfg(feature = "mutants")]
 #[test]
 fn failing_seed_is_reported_and_shrunk() {
-    let mutant = ["--mutant", "commit-quorum-off-by-one"];
+    let mutant = ["--mutant", "ack-not-durable"];
     let (exit, stdout, stderr) = sim(&[&mutant[..], &["--seeds", "300", "--json"]].concat());
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
     let object = object(&stdout);
@@ -297,7 +297,7 @@ fn failing_seed_is_reported_and_shrunk() {
     assert_eq!(exit, Some(1), "{stderr}");
     let command = format!(
         "--features mutants --bin consensus -- sim --protocol raft --nodes 3 --seed {seed} \
-         --profile all --ops 40 --seconds 3 --mutant commit-quorum-off-by-one"
+         --profile all --ops 40 --seconds 3 --mutant ack-not-durable"
     );
     for words in [&command, "shrunk in", "faults", "-> ", " s\n"] {
         assert!(stderr.contains(words), "{words}: {stderr}");

@@ -4,8 +4,6 @@
 
 #[cfg(feature = "epaxos")]
 pub use crate::protocols::epaxos::stored_log::recover_open_instances;
-#[cfg(feature = "mutants")]
-pub use crate::protocols::eventual::host::set_eventual_bug;
 pub use crate::{
     base::{
         gate::{Demand, Ending, Gate, Permit, Turn},
@@ -90,24 +88,6 @@ pub fn is_pbft_paused(state: &crate::protocols::pbft::State) -> bool {
 #[cfg(feature = "epaxos")]
 pub fn is_epaxos_paused(state: &crate::protocols::epaxos::State) -> bool {
     state.has_reached_stop()
-}
-
-/// Puts a known bug back into the transactions of a node, for tests that must find it.
-#[cfg(feature = "mutants")]
-pub fn set_commit_bug<R: crate::protocols::atomic_commit::CommitRole>(
-    transactions: &mut crate::protocols::atomic_commit::Transactions<R>,
-    bug: Option<crate::base::node_mutant::Mutant>,
-) {
-    transactions.node_bugs = crate::base::bug_switch::Bugs::maybe(bug);
-}
-
-/// Puts a known bug back into a replica, for tests that must find it.
-#[cfg(feature = "mutants")]
-pub fn set_node_bug(
-    replica: &mut crate::state::replica::AnyReplica,
-    bug: crate::base::node_mutant::Mutant,
-) {
-    replica.node_bugs = crate::base::bug_switch::Bugs::only(bug);
 }
 
 /// Encodes an entry of a transaction that may have a task for an idempotency key.

@@ -26,7 +26,6 @@ use crate::{
     base::{
         backoff::Backoff,
         error::{Code, Error, Result},
-        known_bugs::ArchiveBug,
     },
     group::write_pause::INTERVAL_FACTOR,
     node::{
@@ -251,7 +250,7 @@ impl Archiver {
     fn check_owner(&self, fingerprints: &[String]) -> Result {
         let owner = self.owner.borrow();
         let is_same = owner.is_empty() || fingerprints.iter().any(|known| owner.contains(known));
-        if is_same || ArchiveBug::OtherClusterAccepted.is_back() {
+        if is_same {
             return Ok(());
         }
         let message = "the archive has the backups of another cluster, or of this one before it was \

@@ -19,8 +19,6 @@ pub(crate) mod store;
 // What they contain.
 pub(crate) mod objects;
 pub(crate) mod points;
-#[cfg(test)]
-mod wrong;
 // Who reads, deletes and writes them.
 pub(crate) mod archiver;
 pub(crate) mod choice;

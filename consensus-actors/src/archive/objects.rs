@@ -6,14 +6,9 @@ use age::{Decryptor, Encryptor, Identity, Recipient};
 use sha2::{Digest, Sha256};
 
 use super::store::{REQUESTS_AT_ONCE, Store};
-#[cfg(test)]
-use super::wrong;
-use crate::{
-    base::known_bugs::mutant,
-    node::seed::{
-        format::{Part, Reader},
-        write_all_parts,
-    },
+use crate::node::seed::{
+    format::{Part, Reader},
+    write_all_parts,
 };
 
 /// No object is longer, also without its compression. A usual one has a few MiB.
@@ -162,7 +157,6 @@ pub(super) fn length_in(path: &str) -> Option<u64> {
 
 /// The hash ends with the length, so that a listing shows whether an object was cut short.
 fn hash_of(stored: &[u8]) -> String {
-    mutant! { if let Some(hash) = wrong::constant_hash() { return hash } }
     format!("{}-{}", hex::encode(Sha256::digest(stored)), stored.len())
 }
 

@@ -198,7 +198,6 @@ impl<'a> PointReader<'a> {
         for (done, answer) in self.archive.read_each(paths).enumerate() {
             (self.progress)(format_args!("{done} of {} objects", hashes.len()));
             let parts = match answer.and_then(|stored| self.archive.parts_in(stored)) {
-                Err(_) if ArchiveBug::MissingEntriesSkipped.is_back() => return Ok(assembly),
                 read => read?,
             };
             for part in parts {

@@ -6,7 +6,6 @@ use super::{
     objects::{Archive, is_loss},
     points::{Listed, PointName},
 };
-use crate::base::known_bugs::ArchiveBug;
 
 /// A gap between two points counts with at most this share of the kept time, or with two intervals.
 const GAP_DIVISOR: u32 = 100;
@@ -36,10 +35,7 @@ pub(crate) fn expire(
         // A second archiver may still be adding points to an earlier generation.
         let has_ended = |listed: &&Listed| listed.points.iter().all(|own| own.time <= point.time);
         let expired = Vec::from_iter(earlier.iter().copied().filter(has_ended));
-        if expired.is_empty()
-            || is_restorable(archive, point)?
-            || ArchiveBug::RetentionUnchecked.is_back()
-        {
+        if expired.is_empty() || is_restorable(archive, point)? {
             return expired.into_iter().map(|listed| delete(archive, listed)).collect();
         }
     }

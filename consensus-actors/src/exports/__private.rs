@@ -14,8 +14,6 @@ pub use consensus_core::{
 pub use serde;
 use serde::{Serialize, de::DeserializeOwned};
 
-#[cfg(feature = "postgres")]
-pub use crate::base::postgres::StandbyMutant;
 use crate::replicated::client;
 pub use crate::{
     api::cli::{main, tools},

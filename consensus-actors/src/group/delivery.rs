@@ -20,7 +20,6 @@ use super::{
 };
 use crate::base::{
     error::{Code, Error, Result},
-    known_bugs::KnownBug,
     runtime::LocalFuture,
     simulation,
 };
@@ -132,9 +131,7 @@ impl Sender {
 
     async fn call_handler(&self, message: &Item) -> Result<Option<Bytes>> {
         let sink = self.groups.find_sink(&message.name_text()).ok_or_else(unknown_recipient)?;
-        if let Some(state) = sink.replies_to
-            && !KnownBug::SinkCalledInVain.is_back()
-        {
+        if let Some(state) = sink.replies_to {
             self.check_takes_replies_for(state)?;
         }
         let (result, handled) = oneshot::channel();

@@ -28,7 +28,6 @@ use super::region::{RegionReplica, name_nodes};
 use crate::{
     base::{
         clock::{NodeClock, TickReceiver},
-        known_bugs::KnownBug,
         sync::lock,
     },
     group::{
@@ -284,7 +283,7 @@ impl<C> GroupInput<C> {
     /// its connection stays, and a leader that lacks one never switches the group to a new version.
     fn repeat_release(&self) {
         // A node repeats the release of a sharded family in its report on all regions.
-        if self.group_status.is_region || KnownBug::ReleaseNotRepeated.is_back() {
+        if self.group_status.is_region {
             return;
         }
         let now = self.clock.now();

@@ -12,8 +12,6 @@ pub(crate) mod scan;
 pub(crate) mod session;
 pub(crate) mod simulate;
 pub(crate) mod streams;
-#[cfg(test)]
-mod wrong;
 
 use std::{path::Path, sync::Arc};
 

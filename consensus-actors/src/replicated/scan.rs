@@ -21,8 +21,6 @@ use consensus_core::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use twox_hash::XxHash3_64;
 
-#[cfg(test)]
-use super::wrong;
 use super::{
     Deletable, KeyedState,
     client::{Client, remote::config::DEFAULT_DEADLINE},
@@ -32,7 +30,6 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::mutant,
         runtime::{join_all, try_join_all},
     },
     group::calls::{
@@ -442,7 +439,6 @@ pub(super) async fn confirm_together(parts: &mut [Part], deadline: Option<Durati
 
 async fn confirm(part: &mut Part, deadline: Option<Duration>) -> Result {
     let ask = read_index_request();
-    mutant! { let ask = wrong::accepts_stale_answer(ask) }
     let call = Call::<()>::new(Arc::clone(&part.sink), Ok(ask)).with_deadline(deadline);
     match call.encoded_answer().await {
         Ok(answer) => part.confirmed = answer.token,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use consensus_core::saga::SagaId;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-use crate::{base::known_bugs::KnownBug, net::transport::SeedId, node::Shared};
+use crate::{net::transport::SeedId, node::Shared};
 
 /// The salts of one group of sagas.
 #[derive(Clone)]
@@ -37,9 +37,6 @@ impl Salts {
 
     /// Returns the ids that such a saga has if it was started under a former name of the cluster.
     pub(super) fn former_ids(&self, definition: &str, key: &str) -> Vec<SagaId> {
-        if KnownBug::RenamedClusterForgetsSagas.is_back() {
-            return Vec::new();
-        }
         let salts = self.seed_id.former_names().iter().map(|name| salt(name, &self.group));
         salts.map(|salt| id_of_key(salt, definition, key)).collect()
     }

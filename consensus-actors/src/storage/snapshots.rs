@@ -23,11 +23,7 @@ use consensus_core::{
 };
 
 use crate::{
-    base::{
-        abort::AbortOnPanic,
-        known_bugs::{ErasureBug, KnownBug},
-        runtime,
-    },
+    base::{abort::AbortOnPanic, runtime},
     surroundings::Workers,
 };
 
@@ -167,10 +163,8 @@ impl Archive {
                     used.iter().map(|id| id.index).fold(dir.restart_index, Ord::max);
                 dir.answer_recorded();
                 dir.oldest_used = used.iter().map(|id| id.index).min().unwrap_or_default();
-                if !KnownBug::SnapshotPrunedWhileRead.is_back() {
-                    let being_read = dir.being_read.iter().filter_map(Weak::upgrade);
-                    used.extend(being_read.map(|manifest| manifest.id()));
-                }
+                let being_read = dir.being_read.iter().filter_map(Weak::upgrade);
+                used.extend(being_read.map(|manifest| manifest.id()));
                 if let Err(error) = dir.store.prune(dir.keep, &used) {
                     dir.log_failure(&error.into());
                 }
@@ -561,7 +555,7 @@ impl Handler<EraseBefore> for Archive {
     ) -> Self::Result {
         let _guard = AbortOnPanic("archive");
         let Some(dir) = self.groups.get_mut(&group) else { return Ok(false) };
-        let is_used = dir.oldest_used < first && !ErasureBug::UsedSnapshotRemoved.is_back();
+        let is_used = dir.oldest_used < first;
         let is_read = dir.being_read.iter().any(|manifest| manifest.strong_count() > 0);
         if is_used || is_read || dir.being_written > 0 {
             return Ok(false);

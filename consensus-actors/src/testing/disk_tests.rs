@@ -15,7 +15,6 @@ use consensus_core::{
     codec::Encode,
     effects::EffectCommand,
     internal::{deleted_bytes, rows_of_call},
-    mutants::NodeMutant,
     replica::{AnyReplica, Batch, Body, ClockReading, Envelope, GroupCommand, StateType, Versions},
     rows::{Order, Rows},
     server::{self, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
@@ -25,7 +24,6 @@ use consensus_core::{
 use serde_json::{Value, json};
 
 use crate::{
-    base::known_bugs::KnownBug,
     group::hosted::HostedType,
     storage::{
         group_files::snapshot_directory,
@@ -225,89 +223,74 @@ fn unsaveable_state_stays_in_memory() {
     pair.assert_equal();
 }
 
-/// Checks that a rule holds, and that it does not with its mutant.
-fn assert_rule(mutant: KnownBug, holds: fn(Pair) -> bool) {
-    assert!(holds(Pair::new()));
-    KnownBug::put_back(Some(mutant));
-    assert!(!holds(Pair::new()), "{mutant:?} does not show");
-    KnownBug::put_back(None);
-}
-
 // Goal: an export has the state at the checkpoint, although later changes are in the file too.
 #[test]
 fn export_leaves_out_spilled_changes() {
-    assert_rule(KnownBug::ExportIncludesSpill, |mut pair| {
-        pair.apply(1, command("a", &json!({ "write": { "length": 1 } })));
-        pair.take_checkpoint().unwrap();
-        let before_spill = pair.export().unwrap();
-        pair.apply(2, command("a", &json!({ "write": { "length": 2 } })));
-        pair.commit(Commit::Spill);
-        pair.export().is_ok_and(|after_spill| after_spill.id() == before_spill.id())
-    });
+    let mut pair = Pair::new();
+    pair.apply(1, command("a", &json!({ "write": { "length": 1 } })));
+    pair.take_checkpoint().unwrap();
+    let before_spill = pair.export().unwrap();
+    pair.apply(2, command("a", &json!({ "write": { "length": 2 } })));
+    pair.commit(Commit::Spill);
+    assert!(pair.export().is_ok_and(|after_spill| after_spill.id() == before_spill.id()));
 }
 
 // Goal: a file that is rewritten between checkpoints and spills has all their changes. The first
 // rewrite also converts it from format 1.
 #[test]
 fn rewrite_keeps_up_with_commits() {
-    assert_rule(KnownBug::RewriteMissesCommit, |mut pair| {
-        let random = &mut Random::new(0, 0);
-        pair.take_checkpoint().unwrap();
-        assert_eq!(pair.disk.rows.usage().stored_bytes, None);
-        pair.file.allow_chaining();
-        let mut is_first_step = true;
-        let mut rewrites = 0;
-        while rewrites < 4 {
-            for _ in 0..3 {
-                pair.apply(random.below(30), random_command(random));
-            }
-            match random.below(2) {
-                0 => pair.commit(Commit::Spill),
-                _ => pair.take_checkpoint().unwrap(),
-            }
-            let step = pair.file.rewrite(is_first_step).unwrap();
-            is_first_step = !matches!(step, Rewritten::Partly);
-            if let Rewritten::Wholly(view) = step {
-                let all_rows =
-                    || pair.disk.rows.page(&[]..&[u8::MAX], Order::Ascending, usize::MAX);
-                let before = all_rows();
-                pair.disk.rows.on_rewritten(view);
-                if all_rows() != before {
-                    return false;
-                }
-                rewrites += 1;
-            }
+    let mut pair = Pair::new();
+    let random = &mut Random::new(0, 0);
+    pair.take_checkpoint().unwrap();
+    assert_eq!(pair.disk.rows.usage().stored_bytes, None);
+    pair.file.allow_chaining();
+    let mut is_first_step = true;
+    let mut rewrites = 0;
+    while rewrites < 4 {
+        for _ in 0..3 {
+            pair.apply(random.below(30), random_command(random));
         }
-        pair.reload(false);
-        pair.assert_equal();
-        pair.disk.rows.usage().stored_bytes.is_some()
-    });
+        match random.below(2) {
+            0 => pair.commit(Commit::Spill),
+            _ => pair.take_checkpoint().unwrap(),
+        }
+        let step = pair.file.rewrite(is_first_step).unwrap();
+        is_first_step = !matches!(step, Rewritten::Partly);
+        if let Rewritten::Wholly(view) = step {
+            let all_rows = || pair.disk.rows.page(&[]..&[u8::MAX], Order::Ascending, usize::MAX);
+            let before = all_rows();
+            pair.disk.rows.on_rewritten(view);
+            assert!(all_rows() == before, "the rewrite has changed rows");
+            rewrites += 1;
+        }
+    }
+    pair.reload(false);
+    pair.assert_equal();
+    assert!(pair.disk.rows.usage().stored_bytes.is_some());
 }
 
 // Goal: once a replica has had a file that names its owner, it refuses one that names none.
 #[test]
 fn file_without_an_owner_is_refused_after_the_conversion() {
-    assert_rule(KnownBug::ForeignRowsServed, |mut pair| {
-        let mut other = Pair::new();
-        other.take_checkpoint().unwrap();
-        pair.file.allow_chaining();
-        pair.take_checkpoint().unwrap();
-        pair.file.mark_as_chained().unwrap();
-        pair.file.set_aside();
-        std::fs::copy(other.file.path().path(), pair.file.path().path()).unwrap();
-        pair.file.load(pair.memory.applied(), None, &pair.budget).is_err()
-    });
+    let mut pair = Pair::new();
+    let mut other = Pair::new();
+    other.take_checkpoint().unwrap();
+    pair.file.allow_chaining();
+    pair.take_checkpoint().unwrap();
+    pair.file.mark_as_chained().unwrap();
+    pair.file.set_aside();
+    std::fs::copy(other.file.path().path(), pair.file.path().path()).unwrap();
+    assert!(pair.file.load(pair.memory.applied(), None, &pair.budget).is_err());
 }
 
 // Goal: a file that was given up is not used again, although its checkpoint is recent enough.
 #[test]
 fn file_that_was_set_aside_is_not_loaded() {
-    assert_rule(KnownBug::DamagedFileKept, |mut pair| {
-        pair.take_checkpoint().unwrap();
-        drop(pair.disk);
-        pair.file.set_aside();
-        pair.file.load(pair.memory.applied(), None, &pair.budget).is_err()
-    });
+    let mut pair = Pair::new();
+    pair.take_checkpoint().unwrap();
+    drop(pair.disk);
+    pair.file.set_aside();
+    assert!(pair.file.load(pair.memory.applied(), None, &pair.budget).is_err());
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -361,7 +344,7 @@ impl NodeView for Alone {
 
 /// Lets the next release lead a group with three states, and check one of them each second. Returns
 /// how many it has checked when it begins to raise the version, if it ever does.
-fn states_checked_at_raise(last_length: u64, bug: Option<NodeMutant>) -> Option<u64> {
+fn states_checked_at_raise(last_length: u64) -> Option<u64> {
     let mut pair = Pair::new();
     for (number, key, length) in [(1, "a", 1), (2, "b", 1), (3, "c", last_length)] {
         pair.apply(number, command(key, &json!({ "write": { "length": length } })));
@@ -372,8 +355,7 @@ fn states_checked_at_raise(last_length: u64, bug: Option<NodeMutant>) -> Option<
 
     let node = Alone(NodeId::new(1).unwrap());
     let at = |second| Now { time: Time::ZERO + Duration::from_secs(second), node: &node };
-    let mut config = server::Config::new(node.0, GROUP, Duration::from_secs(1));
-    config.node_bug = bug;
+    let config = server::Config::new(node.0, GROUP, Duration::from_secs(1));
     let mut out = Vec::new();
     let mut leader = Server::<(), ()>::new(config, replica, &mut out);
     let elected = ProtocolOutput::Route { leader: Some(node.0) };
@@ -395,9 +377,8 @@ fn states_checked_at_raise(last_length: u64, bug: Option<NodeMutant>) -> Option<
 // Goal: an `upcast` that fails for one state is noticed before the group uses it, without any call.
 #[test]
 fn raise_waits_for_trial_of_upcast() {
-    assert_eq!(states_checked_at_raise(1, None), Some(3));
-    assert_eq!(states_checked_at_raise(2, None), None);
-    assert_eq!(states_checked_at_raise(2, Some(NodeMutant::RaisedBeforeUpcastTried)), Some(0));
+    assert_eq!(states_checked_at_raise(1), Some(3));
+    assert_eq!(states_checked_at_raise(2), None);
 }
 
 fn write(key: &str, length: u64) -> Bytes {

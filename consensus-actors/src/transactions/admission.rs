@@ -145,7 +145,7 @@ impl Admitted {
         let place = entrance.place().await.ok_or_else(overloaded)?;
         let has_waited = place.time_left.is_some_and(|left| left + ABANDONED_AFTER <= timeout);
         let has_left = || is_dropped() || hangup.as_ref().is_some_and(Hangup::has_happened);
-        if has_waited && has_left() && !KnownBug::AbandonedTransactionRuns.is_back() {
+        if has_waited && has_left() {
             place.abandon();
             return Err(overloaded());
         }

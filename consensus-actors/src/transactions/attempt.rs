@@ -25,7 +25,6 @@ use super::{
 use crate::base::{
     error::{Code, Error, Result},
     invariants::assert_if_simulated,
-    known_bugs::KnownBug,
     runtime::{self, LocalFuture},
 };
 
@@ -88,7 +87,7 @@ impl Setbacks {
     pub(super) fn on_expiry(&mut self, attempt_took: Duration) {
         self.attempts += 1;
         // A long attempt may have been given up by its home, although all clocks are right.
-        if attempt_took < DEMAND_GRACE && !KnownBug::LogTimeUnknown.is_back() {
+        if attempt_took < DEMAND_GRACE {
             self.time_ahead = (self.time_ahead * 4).clamp(Duration::from_secs(1), TIME_AHEAD_MAX);
         }
     }
@@ -195,8 +194,7 @@ impl Attempt {
         );
         let coordinator = if shares_time { coordinator.sharing_time() } else { coordinator };
         // A service runs the user's code, which must not happen for a repeat.
-        let claims_scope = setbacks.claims_scope
-            || (plan.has_services() && !KnownBug::ServiceRunsForRepeat.is_back());
+        let claims_scope = setbacks.claims_scope || plan.has_services();
         let left = deadline.saturating_duration_since(Instant::now());
         Box::new(Self {
             id,

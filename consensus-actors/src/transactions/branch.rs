@@ -20,10 +20,7 @@ use super::{
     participant::{BranchInfo, Participant, Vote},
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     config::sharding::{group_name, group_of},
     group::calls::{
         encoding::check_size,
@@ -260,9 +257,6 @@ impl Plan {
     /// Shortens a timeout to the lifetime of the idempotency key. Another call with that key may
     /// commit meanwhile, and a later attempt of this one would no longer find that out.
     pub(super) fn limit_to_key_lifetime(&self, timeout: Duration) -> Duration {
-        if KnownBug::CallOutlivesKey.is_back() {
-            return timeout;
-        }
         let of_scope = self.scope().and_then(|(at, _)| self.branches.get(at)?.group());
         let keepers = self.key_home.iter().map(|home| &home.info).chain(of_scope);
         keepers.map(|group| group.status.key_lifetime()).fold(timeout, Duration::min)

@@ -58,7 +58,7 @@ impl Attempt {
         }
         let end = self.decide().await;
         let is_refused = self.has_refusal && matches!(end, End::Answered(Err(_)));
-        if is_refused && !KnownBug::RefusalUnconfirmed.is_back() {
+        if is_refused {
             // Another call with the same key may have caused the refusal by its commit, or may be
             // about to commit. A claim finds out the former, and prevents the latter.
             let scope = plan.group_of_scope();

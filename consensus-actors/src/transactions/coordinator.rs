@@ -27,7 +27,6 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         runtime,
     },
     config::sharding::root_id,
@@ -179,7 +178,7 @@ impl Handler<Run> for Coordinator {
             let commit = || coordination.repeat(&plan, first_routes, deadline);
             run_in_turn(admitted, commit, answer).await;
         };
-        if source != Source::Caller && !KnownBug::TransactionOfSinkRefused.is_back() {
+        if source != Source::Caller {
             runtime::spawn(source.scope(transaction));
         } else {
             runtime::spawn(transaction);

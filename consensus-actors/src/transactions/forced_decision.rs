@@ -12,10 +12,7 @@ use tokio::time::timeout;
 use super::services::TransactionServices;
 use crate::{
     answers::OpenTransaction,
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
 };
 
 /// A home counts as lost if it is silent for so many election timeouts, within the bounds below.
@@ -33,9 +30,6 @@ pub(crate) async fn check_forced_decision(
     forced: Decision,
     election_timeout: Duration,
 ) -> Result {
-    if KnownBug::ForcedDecisionUnchecked.is_back() {
-        return Ok(());
-    }
     let Some(home_name) = rows.iter().find_map(|row| row.home.as_deref()) else { return Ok(()) };
     let home = find_home(services, home_name);
     let refuse = |reason: &str| {
@@ -71,7 +65,7 @@ pub(crate) async fn check_forced_decision(
 /// Returns the group that a row names. A row has the id of a group that its node does not host.
 fn find_home(services: &TransactionServices, name: &str) -> GroupId {
     let named = GroupId::named(name);
-    if services.group(named).is_some() || KnownBug::UnhostedHomeSeemsLost.is_back() {
+    if services.group(named).is_some() {
         return named;
     }
     let number = name.strip_prefix('g').and_then(|digits| u64::from_str_radix(digits, 16).ok());

@@ -16,7 +16,6 @@ use super::services::TransactionServices;
 use crate::base::{
     backoff::Backoff,
     error::{Code, Error, Result},
-    known_bugs::KnownBug,
     sync::lock,
 };
 
@@ -81,10 +80,8 @@ impl KeyedCall<'_> {
     /// Lists the next attempt, and returns its id.
     pub(super) fn add_attempt(&mut self, random: TransactionId) -> TransactionId {
         let id = match self.next_claim {
-            Claim::Yields { except } if !KnownBug::RepeatAlwaysOvertakes.is_back() => {
-                yielding(random, except)
-            }
-            Claim::Yields { .. } | Claim::Overtakes => random,
+            Claim::Yields { except } => yielding(random, except),
+            Claim::Overtakes => random,
         };
         self.next_claim = Claim::Yields { except: Some(id) };
         self.progress.note_answer();

@@ -6,10 +6,7 @@ use tokio::time::Instant;
 
 use super::branch::{Plan, PlannedCall};
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     group::calls::node_request::Scope,
     group::calls::{
         encoding::operation,
@@ -36,8 +33,7 @@ impl CallersKey {
 
     /// Returns whether each attempt claims the key for a whole family or group.
     pub(super) fn belongs_to_family(&self) -> bool {
-        self.scope
-            .is_none_or(|scope| scope.is_transitional && !KnownBug::TransitionSkipsFamily.is_back())
+        self.scope.is_none_or(|scope| scope.is_transitional)
     }
 }
 

@@ -33,7 +33,6 @@ use crate::{
         abort::AbortOnPanic,
         clock::NodeClock,
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         runtime,
         sync::lock,
     },
@@ -378,9 +377,7 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             {
                 (Some(answer), _) => Ok(answer),
                 (None, Some(sink)) => match command {
-                    TransactionCommand::Resolve { id, expires }
-                        if is_demand && !KnownBug::PeerPassesOnNoDemand.is_back() =>
-                    {
+                    TransactionCommand::Resolve { id, expires } if is_demand => {
                         services.demand_decision(group, id, expires).await
                     }
                     other => send_with(sink, &other, task.as_ref(), None).await,

@@ -22,10 +22,7 @@ use super::{
     values::read_stored,
 };
 use crate::{
-    base::{
-        error::{Code, Error, ErrorFields, Result},
-        known_bugs::WorkflowBug,
-    },
+    base::error::{Code, Error, ErrorFields, Result},
     group::calls::{
         call::Call,
         encoding::{command_request, decode},
@@ -200,7 +197,7 @@ fn check_key_is_kept(
     let by_present_lifetime = assignment.task.since + repeatable_for(lifetime);
     let is_too_late = now >= by_present_lifetime
         || assignment.task.deadline.is_some_and(|by_former_lifetime| now >= by_former_lifetime);
-    if is_too_late && !WorkflowBug::ExpiredCallRepeated.is_back() {
+    if is_too_late {
         return Err(Setback::Lasting(KEY_MAY_HAVE_EXPIRED.to_owned()));
     }
     Ok(())

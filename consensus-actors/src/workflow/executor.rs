@@ -29,7 +29,6 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::WorkflowBug,
         runtime::LocalFuture,
         simulation::as_program,
         sync::lock,
@@ -177,7 +176,7 @@ async fn handle(
     let Some(replay) = loaded else { return Ok(None) };
     let assignment = Rc::clone(&replay.assignment);
     // A crash leaves no report. Without this one, the run would crash each restarted node at once.
-    if may_have_crashed_node && !WorkflowBug::CrashesNotCounted.is_back() {
+    if may_have_crashed_node {
         return encode(&Command::Report { ticket, report: assignment.interrupted() }).map(Some);
     }
     let progress = Rc::clone(&replay.progress);

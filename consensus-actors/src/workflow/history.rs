@@ -6,8 +6,6 @@ use bytes::Bytes;
 use consensus_core::{WallTime, is_default};
 use serde::{Deserialize, Serialize};
 
-use crate::base::known_bugs::WorkflowBug;
-
 /// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -167,16 +165,10 @@ impl History {
     pub(super) fn occurrence(&self, position: usize, name: &str) -> Occurrence {
         let names = self.names_before(position);
         let mut earlier = names.filter(|earlier| *earlier == name).count() as u64;
-        if WorkflowBug::StepKeyCountsWaits.is_back() {
-            earlier = position as u64;
-        }
-        let carried = self.carried.as_ref().filter(|_| !WorkflowBug::StepKeyCountsRounds.is_back());
-        let Some(Carried { first_restart, counts }) = carried else {
+        let Some(Carried { first_restart, counts }) = &self.carried else {
             return Occurrence { restart: self.id.restarts, earlier };
         };
-        if !WorkflowBug::StepKeyIgnoresRestarts.is_back() {
-            earlier += counts.get(name).copied().unwrap_or(0);
-        }
+        earlier += counts.get(name).copied().unwrap_or(0);
         Occurrence { restart: *first_restart, earlier }
     }
 

@@ -14,8 +14,6 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
-#[cfg(test)]
-use super::wrong;
 use super::{
     commands::{Command, Next, Receipt, Refusal, Reply, Report},
     history::{
@@ -29,7 +27,7 @@ use super::{
     signals::Signals,
     unstarted,
 };
-use crate::base::known_bugs::{WorkflowBug, mutant};
+use crate::base::known_bugs::WorkflowBug;
 
 /// The name of the sink that only replays the function.
 pub(super) const REPLAY_SINK: &str = "(replay)";
@@ -97,7 +95,6 @@ pub(super) struct End {
 
 /// Applies a command to the run of a key, which may have none.
 pub(super) fn apply(run: &mut Option<Box<Record>>, command: Command, cx: &mut dyn RunCx) -> Reply {
-    mutant! { wrong::refuses_late_signal(run.as_deref(), &command)? }
     match (run.as_deref_mut(), command) {
         (_, Command::Start { input, origin }) => on_start(run, input, origin, cx),
         (Some(record), command) if record.is_open() => record.step(command, cx),
@@ -125,9 +122,7 @@ fn on_start(
         return Err(Refusal::TooLarge);
     }
     let early = run.take_if(|record| record.is_unstarted);
-    if let Some(record) = run
-        && !WorkflowBug::SecondStartReplacesRun.is_back()
-    {
+    if let Some(record) = run {
         if record.first_input_hash != XxHash3_64::oneshot(&input) {
             return Err(Refusal::OtherInput);
         }
@@ -141,9 +136,7 @@ fn on_start(
         cx.set_timer(None);
     }
     // The message may come from the backup, and the old cluster may have carried its run out.
-    if let Some(Trigger { kind: TriggerKind::MessageBeforeResume(sent_at), .. }) = cx.trigger()
-        && !WorkflowBug::RestoredStartGoesOn.is_back()
-    {
+    if let Some(Trigger { kind: TriggerKind::MessageBeforeResume(sent_at), .. }) = cx.trigger() {
         record.is_held = true;
         record.repeats_work_from = Some(sent_at);
     }
@@ -153,7 +146,6 @@ fn on_start(
 
 fn origin_of_start(of_sender: Option<u64>, cx: &mut dyn RunCx) -> u64 {
     let repeatable = of_sender.or_else(|| cx.trigger().map(|trigger| trigger.id));
-    let repeatable = repeatable.filter(|_| !WorkflowBug::RepeatedStartGetsNewKeys.is_back());
     // Unrelated clusters draw the same numbers, but at other times.
     repeatable.unwrap_or_else(|| {
         XxHash3_64::oneshot_with_seed(cx.draw_number(), &cx.now().0.to_le_bytes())
@@ -166,9 +158,6 @@ fn empty_history(id: HistoryId, input: Bytes, carried: Option<Carried>, cx: &dyn
 }
 
 fn refuse_late_transaction() -> Reply {
-    if WorkflowBug::LateTransactionCommits.is_back() {
-        return Ok(Receipt::Ignored);
-    }
     Err(Refusal::WrongPosition)
 }
 
@@ -244,9 +233,7 @@ impl Record {
         if self.cancellation.is_some() {
             return Receipt::Unchanged;
         }
-        let must_catch_up =
-            self.repeats_work_from.is_some() && !WorkflowBug::CancelOvertakesRepeats.is_back();
-        self.cancellation = Some(if must_catch_up {
+        self.cancellation = Some(if self.repeats_work_from.is_some() {
             Cancellation::AfterCatchingUp
         } else {
             Cancellation::Requested
@@ -329,9 +316,7 @@ impl Record {
     }
 
     fn on_report(&mut self, ticket: u64, report: Report, cx: &mut dyn RunCx) -> Receipt {
-        let has_ticket = |task: &Task| {
-            task.stage == Stage::Sent(ticket) || WorkflowBug::OutdatedReportCounts.is_back()
-        };
+        let has_ticket = |task: &Task| task.stage == Stage::Sent(ticket);
         let Some(place) = self.tasks.iter().position(has_ticket) else { return Receipt::Ignored };
         let now = cx.now();
         let task = &mut self.tasks[place];
@@ -373,10 +358,7 @@ impl Record {
         let task = &mut self.tasks[place];
         if let Some(Finish { outcome, .. }) = &finish {
             let is_refusal = matches!(outcome, Outcome::Refused(_));
-            if is_refusal
-                && task.attempts.is_committed
-                && !WorkflowBug::RefusalHidesCommit.is_back()
-            {
+            if is_refusal && task.attempts.is_committed {
                 // A former leader's attempt has committed since. The next one gets its replies.
                 task.stage = Stage::Ready;
                 return;
@@ -390,7 +372,6 @@ impl Record {
         }
         if let Some(finish) = &mut finish
             && finish.at > cx.now() + TIME_LEAD_MAX
-            && !WorkflowBug::FinishAheadOfLog.is_back()
         {
             // The step ended while the clocks were ahead, and they have been set back since. The
             // function may have planned a sleep from the wrong time, so it is replayed.
@@ -489,7 +470,6 @@ impl Record {
                 Some(position) => &self.history.entries[position].operation.name,
                 None => REPLAY_SINK,
             };
-            mutant! { let sink = wrong::shared_sink(task.position).unwrap_or(sink) }
             let ticket = cx.draw_number();
             cx.send_ticket(sink, ticket);
             task.stage = Stage::Sent(ticket);
@@ -523,9 +503,7 @@ impl Record {
     fn outcome_of_wait(&mut self, now: WallTime) -> Option<Outcome> {
         let &Task { stage, deadline, is_uncancellable, .. } = self.tasks.first()?;
         if stage != Stage::Waiting {
-            let is_interrupted =
-                WorkflowBug::CancelInterruptsStep.is_back() && self.deliver_cancellation();
-            return is_interrupted.then_some(Outcome::Cancelled);
+            return None;
         }
         if !is_uncancellable && self.deliver_cancellation() {
             return Some(Outcome::Cancelled);

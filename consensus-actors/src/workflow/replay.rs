@@ -24,10 +24,7 @@ use super::{
     limits::{HISTORY_BYTES_MAX, NAME_BYTES_MAX, OPERATIONS_MAX},
 };
 use crate::{
-    base::{
-        known_bugs::{WorkflowBug, mutant},
-        runtime::LocalFuture,
-    },
+    base::{known_bugs::mutant, runtime::LocalFuture},
     group::calls::source::{ForbiddenCall, forbid_calls},
 };
 
@@ -187,9 +184,7 @@ impl Replay {
 
     fn compare(&self, position: usize, request: &Request<'_>) -> Result<(), String> {
         let is_recorded = self.history.entries.get(position).is_some_and(|entry| {
-            entry.operation.kind == request.kind
-                && (entry.operation.name == request.name
-                    || WorkflowBug::ReplayIgnoresNames.is_back())
+            entry.operation.kind == request.kind && entry.operation.name == request.name
         });
         if is_recorded {
             return Ok(());

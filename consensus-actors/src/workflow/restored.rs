@@ -8,12 +8,11 @@ use super::{
     limits::{CATCHING_UP_MAX, REPEATED_WORK_AGE_MAX},
     record::{Cancellation, Record, RunCx},
 };
-use crate::base::known_bugs::WorkflowBug;
 
 impl Record {
     /// Stops an unfinished run in a restored cluster. Its messages in the outbox become outdated.
     pub(super) fn hold(&mut self, restored_at: WallTime, had_former_rules: bool) {
-        if !self.is_open() || WorkflowBug::RestoredRunGoesOn.is_back() {
+        if !self.is_open() {
             return;
         }
         if !self.history.has_present_rules() && !had_former_rules {
@@ -48,8 +47,7 @@ impl Record {
         }
         let now = cx.now();
         let age_of_work = now.since(self.repeats_work_from.unwrap_or(now));
-        if age_of_work >= REPEATED_WORK_AGE_MAX && !force && !WorkflowBug::OldWorkRepeated.is_back()
-        {
+        if age_of_work >= REPEATED_WORK_AGE_MAX && !force {
             return Err(Refusal::KeysMayHaveExpired);
         }
         // Only an operator can know whether the old run has gone on, or has met this cancellation.

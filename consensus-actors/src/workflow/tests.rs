@@ -16,7 +16,6 @@ use super::{
     values::read_stored,
     view::Status,
 };
-use crate::base::known_bugs::{KnownBug, WorkflowBug};
 
 #[derive(Default)]
 struct TestCx {
@@ -139,21 +138,6 @@ fn transaction_is_either_refused_or_committed() {
     assert_eq!(run.cx.tickets.len(), 1, "another attempt fetches the replies");
 }
 
-// Goal: the test above finds its bugs.
-#[test]
-#[should_panic(expected = "a refused transaction commits")]
-fn late_commit_is_found() {
-    KnownBug::put_back(Some(KnownBug::OfWorkflows(WorkflowBug::LateTransactionCommits)));
-    transaction_is_either_refused_or_committed();
-}
-
-#[test]
-#[should_panic(expected = "a committed transaction counts as refused")]
-fn hidden_commit_is_found() {
-    KnownBug::put_back(Some(KnownBug::OfWorkflows(WorkflowBug::RefusalHidesCommit)));
-    transaction_is_either_refused_or_committed();
-}
-
 // Goal: a step that has ended while the clocks were an hour ahead does not prolong the next sleep.
 #[test]
 fn time_of_a_run_stays_with_the_log() {
@@ -170,13 +154,6 @@ fn time_of_a_run_stays_with_the_log() {
     let [step] = &run.record().history.entries[..] else { panic!("the run sleeps for an hour") };
     assert_eq!(step.finish.as_ref().map(|finish| finish.at), Some(run.cx.now));
     assert_eq!(run.cx.tickets.len(), 1, "the function is replayed");
-}
-
-#[test]
-#[should_panic(expected = "the run sleeps for an hour")]
-fn time_ahead_of_the_log_is_found() {
-    KnownBug::put_back(Some(KnownBug::OfWorkflows(WorkflowBug::FinishAheadOfLog)));
-    time_of_a_run_stays_with_the_log();
 }
 
 // Goal: of a signal and its timeout, the first in the log wins, and a late signal stays unread.

@@ -4,25 +4,8 @@
 use consensus_core::WallTime;
 use sha2::{Digest, Sha256};
 
-use super::{
-    commands::{Command, Refusal},
-    record::Record,
-    replay::{Replay, Request},
-};
+use super::replay::{Replay, Request};
 use crate::base::known_bugs::WorkflowBug;
-
-pub(super) fn shared_sink(position: Option<usize>) -> Option<&'static str> {
-    (WorkflowBug::StepsShareOneSink.is_back() && position.is_some()).then_some("step")
-}
-
-pub(super) fn refuses_late_signal(run: Option<&Record>, command: &Command) -> Result<(), Refusal> {
-    let is_late = run.is_none_or(|record| record.end.is_some());
-    let is_signal = matches!(command, Command::Signal { .. });
-    if WorkflowBug::LateSignalRefused.is_back() && is_late && is_signal {
-        return Err(Refusal::WrongPosition);
-    }
-    Ok(())
-}
 
 pub(super) fn adds_time_to_key(hash: &mut Sha256, sent_at: WallTime) {
     if WorkflowBug::StepKeyChanges.is_back() {

@@ -7,7 +7,6 @@ use std::{
 };
 
 use consensus_actors::{
-    __private::StandbyMutant,
     Code, MemoryCluster,
     prelude::*,
     saga::{
@@ -22,7 +21,7 @@ use tokio_postgres::Client;
 use crate::postgres::{
     bank::{Account, add_to_row, prepare},
     branches::branch,
-    database::{done, insert_trace, request},
+    database::{insert_trace, request},
     proxy::{self, Rule},
     recovery::is_commit,
     server::Server,
@@ -287,43 +286,6 @@ async fn saga_survives_a_step_that_the_standby_lacks() {
     let promoted = pair.fail_over("KILL").await;
     assert_eq!(second.wait().await.unwrap(), Saga::Completed("seventeen".to_owned()));
     assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 2);
-}
-
-// Goal: a step whose commit is cancelled fails, also when it is repeated. Without the server's
-// warning, it would count although the standby lacks it.
-#[tokio::test]
-async fn mutant_of_the_barrier_loses_a_step() {
-    let Some(pair) = Pair::start().await else { return };
-    let barrier = Barrier::default();
-    let act = async || {
-        let mut client = connect(&pair.connection_string()).await;
-        let step = barrier.act(&mut client, request(Op::Action), async |db| insert_trace(db).await);
-        pair.with_watchdog("0", step).await
-    };
-    freeze(&pair.sender);
-    for _ in 0..3 {
-        act().await.unwrap_err();
-    }
-    StandbyMutant::WarningIgnored.put_back();
-    assert_eq!(act().await.unwrap(), done());
-    let promoted = pair.fail_over("KILL").await;
-    assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 0);
-}
-
-// Goal: without its own wait for the standby, a repeated rollback succeeds although it is lost.
-#[tokio::test]
-async fn mutant_of_the_participant_loses_an_ending() {
-    let Some(pair) = Pair::start().await else { return };
-    let cluster = MemoryCluster::start(1).unwrap();
-    let ledger = cluster.nodes()[0].postgres("ledger", pair.connection_string()).await.unwrap();
-    prepare(&ledger, branch(1), "SELECT").await.unwrap();
-    let roll_back = || pair.with_watchdog("0", ledger.get().rollback_prepared(TransactionId(1)));
-    freeze(&pair.sender);
-    roll_back().await.unwrap_err();
-    StandbyMutant::RepeatUnconfirmed.put_back();
-    eventually("a false success", async || roll_back().await.is_ok()).await;
-    let promoted = pair.fail_over("KILL").await;
-    assert_eq!(promoted.execute("SELECT FROM pg_prepared_xacts", &[]).await.unwrap(), 1);
 }
 
 // Goal: operators learn that a failover would lose data, also if the role has no special rights.

@@ -14,8 +14,6 @@ mod executors;
 mod failover;
 mod failures;
 mod like_psql;
-#[cfg(feature = "mutants")]
-mod mutants;
 mod owners;
 mod plain_sql;
 mod proxy;

@@ -1,8 +1,8 @@
-//! Known bugs that a build with the feature `mutants` can put back, one at a time, to prove that
-//! the tests find them.
+//! Known bugs that a build with the feature `mutants` can put back, one at a time. They are the
+//! counter-examples of the papers, and a few for each checker, which prove that it can fail.
 //!
-//! A check that protects safety names the bug that it prevents, and asks whether that bug was put
-//! back. Without the feature the answer is a constant `false`, and nothing is stored.
+//! The code that prevents such a bug asks whether it was put back. Without the feature the answer
+//! is a constant `false`, and nothing is stored.
 //!
 //! That is all that a bug may do among the correct code: switch off one term of a condition, or one
 //! step. A bug that computes or does something else is a function in the file `wrong.rs` of the
@@ -13,8 +13,7 @@
 //! nothing, and returns the correct value that it was given, `None` or `false`.
 //! `.ci/check-mutants` checks the form of both kinds.
 //!
-//! Each part has an enum of bugs in a file `mutant.rs`. These enums are public and exhaustive, so
-//! they cannot grow: a new bug goes in `node_mutant.rs`. `protocols/mutants.rs` lists all bugs.
+//! Each part has an enum of bugs in a file `mutant.rs`, and `protocols/mutants.rs` lists them all.
 
 /// The bug of kind `M` that was put back, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +34,6 @@ impl<M: Copy + PartialEq> Bugs<M> {
     #[cfg(feature = "mutants")]
     pub(crate) fn only(mutant: M) -> Self {
         Self { enabled: Some(mutant) }
-    }
-
-    #[cfg(feature = "mutants")]
-    pub(crate) fn maybe(enabled: Option<M>) -> Self {
-        Self { enabled }
     }
 
     /// Returns whether `mutant` was put back.

@@ -9,7 +9,6 @@ pub(crate) mod hash;
 pub(crate) mod interface;
 pub(crate) mod invariant;
 pub mod msgpack;
-pub(crate) mod node_mutant;
 pub(crate) mod panics;
 pub(crate) mod patience;
 pub mod phi_accrual;

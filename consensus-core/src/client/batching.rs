@@ -5,7 +5,7 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, Mutant, call::Call};
+use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, call::Call};
 use crate::{
     base::time::{Time, WallTime},
     contract::error::SubmitError,
@@ -138,7 +138,6 @@ impl<W> Client<W> {
                 CallError::Rejected(Rejection::Malformed)
                 | CallError::Refused(SubmitError::Forbidden | SubmitError::TooManyKeys { .. }),
             ) => {}
-            Err(_) if self.bugs.has(Mutant::DoubtfulBatchSplit) => {}
             Err(error) => out.extend(std::iter::repeat(Err(error)).zip(&mut callers).map(finish)),
         }
         let Some(next) = callers.next() else { return };

@@ -18,14 +18,11 @@ mod call_table;
 mod effect;
 mod error;
 mod leader_discovery;
-mod mutant;
 mod routing;
 mod sending;
 pub(crate) mod timeouts;
 mod unanswered;
 mod wire;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::time::Duration;
 
@@ -38,19 +35,12 @@ use call_table::CallTable;
 pub use effect::ClientEffect;
 pub use error::CallError;
 pub use leader_discovery::{BACKOFF, ClusterInfo, FORGET, LeaderDiscovery, Move, WATCH};
-#[cfg(feature = "mutants")]
-pub use mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-use mutant::Mutant;
 use routing::Routing;
 use unanswered::Unanswered;
 pub use wire::{Answered, Attempted, Failure, Request, Response};
 
 use crate::{
-    base::{
-        bug_switch::Bugs,
-        time::{Time, WallTime},
-    },
+    base::time::{Time, WallTime},
     contract::{
         error::{Outcome, SubmitError},
         membership::voters::NodeId,
@@ -118,7 +108,6 @@ pub struct Client<W = ()> {
     numbering: AttemptNumbers,
     /// Calls that can be sent at once. Some may have ended since.
     ready: Vec<CallId>,
-    bugs: Bugs<Mutant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -144,16 +133,7 @@ impl<W> Client<W> {
             last_query: None,
             numbering: AttemptNumbers(1),
             ready: Vec::new(),
-            bugs: Bugs::default(),
         }
-    }
-
-    /// Puts a known bug back, for tests that must find it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self
     }
 
     /// Takes any number of calls. Those beyond the session's window wait for room in it.
@@ -169,9 +149,7 @@ impl<W> Client<W> {
     /// Otherwise the client may accept an answer to an attempt of an earlier run.
     #[must_use]
     pub fn numbering_from(mut self, first: Attempt) -> Self {
-        if !self.bugs.has(Mutant::NumberingRestarts) {
-            self.numbering = AttemptNumbers(first.0);
-        }
+        self.numbering = AttemptNumbers(first.0);
         self
     }
 
@@ -382,13 +360,12 @@ impl<W> Client<W> {
         let Some(call) = self.calls.get_mut(id) else { return };
         call.due = Some(now + self.retry_times.pause);
         call.is_locked = false;
-        let closes = self.bugs.has(Mutant::LostLeadClosesAttempt);
-        if closes || error.outcome() == Outcome::NotApplied {
+        if error.outcome() == Outcome::NotApplied {
             call.open.remove(attempt);
         }
         // While another attempt may be in a log, only a repetition shows whether the command was
         // applied.
-        let settled = call.open.is_empty() || self.bugs.has(Mutant::BusyEndsOpenCall);
+        let settled = call.open.is_empty();
         let may_end = settled && call.deadline.is_some();
         match error {
             SubmitError::Busy { limit } if may_end => {
@@ -443,7 +420,7 @@ impl<W> Client<W> {
         // Some calls are sent again. The client's own call is repeated until a session is open. A
         // request beyond the session's window may fit later, if an earlier attempt of the same
         // command arrives. A command that one leader cannot read may have been accepted by another.
-        let settled = call.open.is_empty() || self.bugs.has(Mutant::BusyEndsOpenCall);
+        let settled = call.open.is_empty();
         // So may one whose rejection is not stored under its key.
         let is_unstored = matches!(call.ask, Some(Ask::Keyed { .. }))
             && matches!(rejection, Rejection::NotYet | Rejection::Busy);
@@ -481,7 +458,7 @@ impl<W> Client<W> {
         {
             self.session = Session::Closed;
         }
-        if retried && !self.bugs.has(Mutant::ExpiredSessionRepeated) {
+        if retried {
             self.finish(id, Err(CallError::SessionExpired), out);
         } else if let Some(call) = self.calls.get_mut(id) {
             call.take_out_of_envelope();

@@ -4,14 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{ATTEMPTS_MAX, Admin, Ask, CallId, Client, ClientEffect, Session, call::Call};
 use crate::{
-    base::{
-        bug_switch::mutant,
-        time::{Time, WallTime},
-    },
+    base::time::{Time, WallTime},
     contract::membership::voters::NodeId,
     state::replica::SESSION_WINDOW,
 };
@@ -95,7 +90,6 @@ impl<W> Client<W> {
         if call.sent >= ATTEMPTS_MAX {
             return self.on_attempts_exhausted(id);
         }
-        mutant! { wrong::retry_under_new_number(self.bugs, call, &mut self.unanswered) }
         if call.envelope.is_some() {
             return SendDecision::Send(Dispatch { to, envelope: None });
         }

@@ -1,9 +1,7 @@
 //! Ends calls at their deadlines, and decides when an unanswered call is sent again.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{CallId, Client, ClientEffect, call::Call};
-use crate::base::{bug_switch::mutant, time::Time};
+use crate::base::time::Time;
 
 impl<W> Client<W> {
     /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
@@ -34,7 +32,6 @@ impl<W> Client<W> {
     fn expire(&mut self, now: Time, id: CallId, out: &mut Vec<ClientEffect<W>>) {
         let Some(call) = self.calls.get(id) else { return };
         let error = call.deadline_error(now, self.leader());
-        mutant! { let error = wrong::deadline_denies_open_attempt(self.bugs, error) }
         self.finish(id, Err(error), out);
     }
 }

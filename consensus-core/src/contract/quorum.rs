@@ -60,26 +60,18 @@ impl Tally {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Quorum<'a> {
     halves: [&'a Members; 2],
-    /// How many voters fewer than a majority are enough. Only known bugs set it.
-    short_by: usize,
 }
 
 impl<'a> Quorum<'a> {
     pub(crate) fn of(membership: &'a Membership) -> Self {
-        Self { halves: [membership.voters(), membership.outgoing()], short_by: 0 }
+        Self { halves: [membership.voters(), membership.outgoing()] }
     }
 
     /// Ignores the old half of a joint configuration, as a known bug does.
     #[cfg(feature = "mutants")]
     pub(crate) fn new_half(self) -> Self {
         let [voters, _] = self.halves;
-        Self { halves: [voters, voters], ..self }
-    }
-
-    /// Accepts `short_by` voters fewer than a majority, as a known bug does.
-    #[cfg(feature = "mutants")]
-    pub(crate) fn short_by(self, short_by: usize) -> Self {
-        Self { short_by, ..self }
+        Self { halves: [voters, voters] }
     }
 
     /// Returns the halves that have voters. An empty half has no influence.
@@ -87,15 +79,11 @@ impl<'a> Quorum<'a> {
         self.halves.into_iter().filter(|half| !half.is_empty())
     }
 
-    fn needed(&self, half: &Members) -> usize {
-        half.majority().saturating_sub(self.short_by).max(1)
-    }
-
     /// Returns the result of a vote: won if it is won in both halves, lost if it is lost in either,
     /// or if there are no voters.
     pub(crate) fn verdict(&self, tally: &Tally) -> Verdict {
         let verdicts = self.halves().map(|half| {
-            let needed = self.needed(half);
+            let needed = half.majority();
             let granted = tally.granted.iter().filter(|node| half.is_voter(**node)).count();
             let refused = tally.refused.iter().filter(|node| half.is_voter(**node)).count();
             if granted >= needed {
@@ -135,7 +123,7 @@ impl<'a> Quorum<'a> {
                 *value = reached(node);
             }
             values.sort_unstable();
-            values.get(values.len() - self.needed(half)).copied().unwrap_or_default()
+            values.get(values.len() - half.majority()).copied().unwrap_or_default()
         });
         by_half.min().unwrap_or_default()
     }

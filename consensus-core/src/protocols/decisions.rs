@@ -15,7 +15,6 @@ use bytes::Bytes;
 
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{Decode, DecodeError, Encode, put_bytes, take_bytes},
         time::Time,
     },
@@ -28,7 +27,7 @@ use crate::{
         role::{Next, Role, Seated, Step},
     },
     protocols::{
-        directory::{DecisionVote, Mutant, Voting},
+        directory::{DecisionVote, Voting},
         single_decree::{paxos, paxos::CHOSEN},
     },
 };
@@ -108,7 +107,6 @@ pub struct Decisions<R: Decides> {
     /// waits.
     active: BTreeMap<Name, Time>,
     is_sealed: bool,
-    bugs: Bugs<Mutant>,
 }
 
 /// The result of a decision, and the callers that wait for it.
@@ -138,7 +136,7 @@ impl<R: Voting> Decisions<R> {
     /// Stops all roles for good, because other acceptors take over. Returns the last votes. Callers
     /// get no more answers. The host must seal the process again after each restart.
     pub fn seal(&mut self) -> Vec<DecisionVote> {
-        self.is_sealed = !self.bugs.has(Mutant::VotesAfterSeal);
+        self.is_sealed = true;
         self.active.clear();
         let last_vote = |name: &Name| {
             let (rank, value) = self.instances.records(name).filter_map(R::vote_in).max()?;
@@ -149,13 +147,6 @@ impl<R: Voting> Decisions<R> {
 }
 
 impl<R: Decides> Decisions<R> {
-    /// Puts a known bug back, for tests that must find it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        Self { bugs: Bugs::only(mutant), ..self }
-    }
-
     /// Returns the chosen value, as far as this node knows.
     pub fn chosen(&self, name: &str) -> Option<&Bytes> {
         self.results.get(name)?.chosen.as_ref()
@@ -302,13 +293,7 @@ impl<R: Decides> Process for Decisions<R> {
         let instances = Instances::recover(common, now, records)?;
         // A learner reports the chosen value on a tick.
         let active = instances.keys().map(|name| (Arc::clone(name), now + ACTIVE_TIME)).collect();
-        Ok(Self {
-            instances,
-            results: BTreeMap::new(),
-            active,
-            is_sealed: false,
-            bugs: Bugs::default(),
-        })
+        Ok(Self { instances, results: BTreeMap::new(), active, is_sealed: false })
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>) {

@@ -7,9 +7,7 @@ use bytes::Bytes;
 
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{Decode, Encode},
-        node_mutant::Mutant as NodeMutant,
         time::{Time, WallTime},
     },
     client::Admin,
@@ -368,15 +366,6 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// Returns the known bug of whole nodes that is put back.
-    pub(crate) fn node_bugs(&self) -> Bugs<NodeMutant> {
-        #[cfg(feature = "mutants")]
-        if let Some(super::mutants::Bug::Node(mutant)) = self.bug {
-            return Bugs::only(mutant);
-        }
-        Bugs::default()
-    }
-
     /// Returns the default configuration of the process of node `id` in `group`.
     ///
     /// `membership` is the group's initial one, the same on all its first members. It is empty on a

@@ -1,20 +1,13 @@
 //! The list of all known bugs that can be put back.
-//!
-//! A release adds bugs only to one hidden enum, which is not exhaustive. Bugs that were added after
-//! the first release are hidden from the documentation, and come last.
 
 use std::{fmt, str::FromStr};
 
-#[doc(hidden)]
-pub use crate::base::node_mutant::Mutant as NodeMutant;
 use crate::{
-    client,
     protocols::{
-        atomic_commit, directory, eventual, multi_paxos, pbft, raft, regions, saga,
+        atomic_commit, directory, eventual, multi_paxos, pbft, raft, regions,
         single_decree::{fast_paxos, paxos},
     },
-    state::{replica, transaction},
-    storage::{identity, snapshot},
+    state::replica,
 };
 
 /// Creates [`Bug`] from the parts that have known bugs. Each part names the function that returns
@@ -72,82 +65,42 @@ known_bugs! {
     Raft(raft::Mutant), script;
     /// Of the replica, which applies commands.
     Replica(replica::Mutant), test;
-    /// Of the client, which sends commands.
-    Client(client::Mutant), test;
-    /// Of the storage of snapshots.
-    Snapshot(snapshot::Mutant), test;
     /// Of Paxos.
     Paxos(paxos::Mutant), script;
     /// Of Multi-Paxos.
     MultiPaxos(multi_paxos::Mutant), script;
     /// Of Fast Paxos.
     FastPaxos(fast_paxos::Mutant), script;
-    /// Of sagas.
-    Saga(saga::Mutant), test;
-    /// Of the checks of a node's identity.
-    #[doc(hidden)]
-    Identity(identity::Mutant), test;
-    /// Of transactions across groups.
-    #[doc(hidden)]
-    Transaction(transaction::Mutant), test;
     /// Of Paxos Commit.
-    #[doc(hidden)]
     PaxosCommit(atomic_commit::paxos_commit::Mutant), test;
     /// Of three-phase commit.
-    #[doc(hidden)]
     ThreePhaseCommit(atomic_commit::three_phase::Mutant), test;
     /// Of PBFT.
-    #[doc(hidden)]
     Pbft(pbft::Mutant), test;
     /// Of eventual groups.
-    #[doc(hidden)]
     Eventual(eventual::Mutant), test;
     /// Of the directory.
-    #[doc(hidden)]
     Directory(directory::Mutant), test;
     /// Of regions.
-    #[doc(hidden)]
     Regions(regions::Mutant), test;
     /// Of the hand-over.
-    #[doc(hidden)]
     Ranges(crate::state::spans::Mutant), test;
     /// Of Zab.
-    #[doc(hidden)]
     Zab(super::zab::Mutant), script, if "zab";
     /// Of EPaxos.
-    #[doc(hidden)]
     EPaxos(super::epaxos::Mutant), script, if "epaxos";
-    /// Of whole nodes, or of any part whose own enum lacks it.
-    #[doc(hidden)]
-    Node(NodeMutant), test;
 }
 
 impl Bug {
-    /// Returns the bugs that a group under Raft can show: those of Raft, the replica, the client,
-    /// snapshots and identities.
+    /// Returns the bugs that a group under Raft can show.
     pub fn of_raft() -> impl Iterator<Item = Self> {
-        let raft = raft::Mutant::ALL.iter().copied().map(Self::Raft);
-        let replica = replica::Mutant::ALL.iter().copied().map(Self::Replica);
-        let client = client::Mutant::ALL.iter().copied().map(Self::Client);
-        let snapshot = snapshot::Mutant::ALL.iter().copied().map(Self::Snapshot);
-        let identity = identity::Mutant::ALL.iter().copied().map(Self::Identity);
-        raft.chain(replica).chain(client).chain(snapshot).chain(identity)
+        raft::Mutant::ALL.iter().copied().map(Self::Raft).chain(Self::of_hosts())
     }
 
-    /// Returns the bugs in how hosts handle releases, clocks and disks, with any protocol.
+    /// Returns the bugs of replicas that the core's simulator shows, with any protocol.
     pub fn of_hosts() -> impl Iterator<Item = Self> {
-        use replica::Mutant;
-        let replica = [
-            Mutant::UnreadableSkipped,
-            Mutant::OlderProgramGoesOn,
-            Mutant::OwnVersionUsed,
-            Mutant::RaisedTooEarly,
-            Mutant::ProposedUnchecked,
-            Mutant::SnapshotUnreadable,
-            Mutant::OwnClockStamped,
-        ];
-        let disk = Self::Identity(identity::Mutant::OldDiskAccepted);
-        replica.into_iter().map(Self::Replica).chain([disk])
+        let mutants = replica::Mutant::ALL.iter().copied();
+        mutants.filter(|mutant| !mutant.needs_whole_nodes()).map(Self::Replica)
     }
 
     /// Returns the bugs that a decision by Paxos can show.
@@ -165,19 +118,9 @@ impl Bug {
         fast_paxos::Mutant::ALL.iter().copied().map(Self::FastPaxos)
     }
 
-    /// Returns the bugs that transactions can show.
-    pub fn of_transactions() -> impl Iterator<Item = Self> {
-        transaction::Mutant::ALL.iter().copied().map(Self::Transaction)
-    }
-
     /// Returns the bugs that an eventual group can show.
     pub fn of_eventual() -> impl Iterator<Item = Self> {
         eventual::Mutant::ALL.iter().copied().map(Self::Eventual)
-    }
-
-    /// Returns the bugs that sagas can show.
-    pub fn of_sagas() -> impl Iterator<Item = Self> {
-        saga::Mutant::ALL.iter().copied().map(Self::Saga)
     }
 }
 

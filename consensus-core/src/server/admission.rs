@@ -9,7 +9,6 @@ use super::{
     tenants::{Shares, Tenant},
 };
 use crate::{
-    base::node_mutant::Mutant as NodeMutant,
     client::{Ask, Failure, Request},
     contract::{
         error::SubmitError,
@@ -19,8 +18,8 @@ use crate::{
         effects::{EffectCommand, sinks::INDIRECT_STARTS_FACTOR},
         releases::{Duty, NotAdmitted},
         replica::{
-            AnyReplica, BodyRef, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection,
-            SCOPED_KEYS_FROM, check_each,
+            AnyReplica, BodyRef, Commands, EnvelopeRef, GroupCommand, Rejection, SCOPED_KEYS_FROM,
+            check_each,
         },
         request::split_key,
     },
@@ -87,9 +86,7 @@ impl Admission {
             let request = EnvelopeRef::command(entry).unwrap_or_default();
             check_effects(replica, shares, &request, is_from_sink)?;
         }
-        if replica.lacks_room_for_key(entry, self.keys_max)
-            && !replica.bugs().has(Mutant::KeyLimitIgnored)
-        {
+        if replica.lacks_room_for_key(entry, self.keys_max) {
             return Err(SubmitError::TooManyKeys { limit: self.keys_max });
         }
         Ok(())
@@ -248,10 +245,11 @@ fn check_effects(
     }
     // Some outbox waits for each of these, perhaps this one. A refusal could make it wait for ever.
     let empties_an_outbox = match EffectCommand::in_request(request) {
-        Some(EffectCommand::Deliver { .. } | EffectCommand::DeliverWithin { .. }) => true,
-        Some(EffectCommand::Complete { .. }) => {
-            !replica.node_bugs.has(NodeMutant::FullOutboxRefusesReply)
-        }
+        Some(
+            EffectCommand::Deliver { .. }
+            | EffectCommand::DeliverWithin { .. }
+            | EffectCommand::Complete { .. },
+        ) => true,
         Some(_) | None => is_from_sink,
     };
     let lacks_room = replica.is_outbox_full()

@@ -9,8 +9,9 @@
 //! counts, because callers have its replies.
 
 use super::{Config, Effect, Effects, Event, Now, Server};
+use crate::state::replica::Mutant;
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::WallTime},
+    base::time::WallTime,
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -180,13 +181,11 @@ impl<C, R> Server<C, R> {
         let was_converting = before.program < self.replica.program().form();
         // A new group is raised too, although it has had only one release.
         let is_new_group = before == Versions::FIRST;
-        let needs_no_comparison =
-            is_new_group || self.replica.node_bugs.has(NodeMutant::OnlyConversionCompared);
-        if !was_converting && needs_no_comparison {
+        if !was_converting && is_new_group {
             return false;
         }
         self.digests.update_index = Some(self.replica.applied());
-        !self.replica.node_bugs.has(NodeMutant::UpdateNotCompared)
+        !self.has_bug(Mutant::UpdateNotCompared)
     }
 
     /// Sends the digest from the end of an update again, unless there is a later one. Nodes restart

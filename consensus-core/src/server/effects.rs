@@ -9,7 +9,7 @@ use crate::{
         time::{Time, WallTime},
     },
     client::{Answered, Ask, CallId},
-    state::{effects::EffectCommand, replica::Mutant},
+    state::effects::EffectCommand,
 };
 
 impl<C, R> Server<C, R> {
@@ -51,8 +51,7 @@ impl<C, R> Server<C, R> {
 
     /// Starts the timers, deliveries and acknowledgements that are due. Returns when to look again.
     fn start_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> Option<Time> {
-        let leads =
-            (self.leads() && self.reads.has_caught_up()) || self.has_bug(Mutant::FollowerCallsSink);
+        let leads = self.leads() && self.reads.has_caught_up();
         if !leads || self.is_stopped() || !self.has_state() {
             self.timers.forget_neglected();
             return None;

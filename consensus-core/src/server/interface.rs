@@ -5,11 +5,7 @@ use std::{sync::Arc, time::Duration, vec::IntoIter};
 use bytes::Bytes;
 
 use crate::{
-    base::{
-        bug_switch::Bugs,
-        node_mutant::Mutant as NodeMutant,
-        time::{Time, WallTime},
-    },
+    base::time::{Time, WallTime},
     client::{
         Admin, Answered, Ask, Attempt, Attempted, CallError, CallId, Failure, Response, RetryTimes,
     },
@@ -87,15 +83,13 @@ pub struct Config {
     pub entropy: Option<Entropy>,
     /// The function that the simulation of a service wants to be told of each command.
     pub observer: Option<Observer>,
-    /// The known bug of whole nodes that is put back.
+    /// The known bug that is put back.
     #[cfg(feature = "mutants")]
-    pub node_bug: Option<NodeMutant>,
+    pub bug: Option<crate::state::replica::Mutant>,
     /// The invariants that a simulation checks after each entry; `None` in production.
     pub(crate) checks: Option<Checks>,
     /// For the simulator: the first release checks no entry, and raises no version.
     pub(crate) is_first_release: bool,
-    #[cfg(feature = "mutants")]
-    pub(crate) client_bug: Option<crate::client::Mutant>,
 }
 
 impl Config {
@@ -128,9 +122,7 @@ impl Config {
             checks: None,
             is_first_release: false,
             #[cfg(feature = "mutants")]
-            client_bug: None,
-            #[cfg(feature = "mutants")]
-            node_bug: None,
+            bug: None,
         }
     }
 
@@ -138,15 +130,11 @@ impl Config {
     pub(super) fn prepare(&self, replica: &mut AnyReplica) {
         replica.build_indexes();
         replica.set_builds(self.builds.clone());
-        replica.node_bugs = self.node_bugs();
-        replica.observation = self.observer.map(Observation::new);
-    }
-
-    fn node_bugs(&self) -> Bugs<NodeMutant> {
         #[cfg(feature = "mutants")]
-        return Bugs::maybe(self.node_bug);
-        #[cfg(not(feature = "mutants"))]
-        Bugs::default()
+        if let Some(bug) = self.bug {
+            replica.set_bugs(crate::base::bug_switch::Bugs::only(bug));
+        }
+        replica.observation = self.observer.map(Observation::new);
     }
 }
 

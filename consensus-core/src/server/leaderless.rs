@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::{Now, ProtocolInput, Server, tickets::Requester};
 use crate::{
-    base::node_mutant::Mutant as NodeMutant,
     client::Admin,
     contract::{
         membership::{change::ChangeError, voters::NodeId},
@@ -33,7 +32,7 @@ impl<C, R> Server<C, R> {
             return Some(confirmer);
         }
         let is_needed = self.leads() && self.replica.has_locks();
-        if !is_needed || self.replica.node_bugs.has(NodeMutant::NoArbiter) {
+        if !is_needed {
             return None;
         }
         let on_duty = now.node.named_leader()?;
@@ -84,7 +83,7 @@ impl<C, R> Server<C, R> {
         }
         // An update that converts the state prevents the snapshot. If only dead members hold that
         // update back, each repeated request shortens the wait for them.
-        self.releases.on_skipped_snapshot(now, &self.replica);
+        self.releases.on_skipped_snapshot(now);
         let will_pass = self.releases.known().awaits_absent();
         Err(if will_pass { ChangeError::NotReady } else { ChangeError::Updating })
     }

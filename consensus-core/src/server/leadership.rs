@@ -7,7 +7,6 @@ use crate::{
         error::{SubmitError, TransferError},
         membership::voters::NodeId,
     },
-    state::replica::Mutant,
 };
 
 impl<C, R> Server<C, R> {
@@ -31,7 +30,7 @@ impl<C, R> Server<C, R> {
         out.push(Effect::Note(Event::Rerouted));
         self.stamps.expire();
         self.releases.review_soon();
-        if leader != self.client.leader() && !self.has_bug(Mutant::TimersBeforeRenewals) {
+        if leader != self.client.leader() {
             self.timers.on_election(now.time);
         }
         let is_other_leader = leader != self.client.leader();

@@ -11,7 +11,6 @@ use super::{Config, Effect, Effects, Event, Now, Server, TransactionStatus};
 use crate::{
     base::{
         codec::Encode,
-        node_mutant::Mutant as NodeMutant,
         time::{Time, WallTime},
     },
     contract::process::{Submission, Ticket},
@@ -194,11 +193,6 @@ impl Locks {
 }
 
 impl<C, R> Server<C, R> {
-    /// Returns how many requests wait for locks; `None` if no entry with a lock is proposed either.
-    pub(crate) fn waiting_for_locks(&self) -> Option<usize> {
-        (!self.locks.is_empty()).then(|| self.locks.waiting())
-    }
-
     /// Proposes the entries whose locks are free once the entry with `ticket` is applied, and
     /// answers the requests that it cancels.
     #[inline]
@@ -248,7 +242,6 @@ impl<C, R> Server<C, R> {
         if !self.locks.reads.is_empty()
             && self.locks.awaited.iter().any(|id| self.replica.locks_of(*id).is_none())
             && !self.has_diverged()
-            && !self.replica.node_bugs.has(NodeMutant::ReadMissesGap)
         {
             self.retry_reads(now, out);
         }
@@ -303,8 +296,7 @@ impl<C, R> Server<C, R> {
             for action in self.locks.due_actions(now.time, &self.replica) {
                 out.push(Effect::Recover(Box::new(action)));
             }
-            let may_reserve =
-                self.has_state() && !self.replica.node_bugs.has(NodeMutant::NoReservations);
+            let may_reserve = self.has_state();
             if (self.locks.waiting() > 0 || self.locks.queue.has_reservations()) && may_reserve {
                 self.locks.reserve(now.time, &self.replica);
                 // A reservation may have ended with its request.

@@ -38,8 +38,6 @@ mod stopped;
 mod tenants;
 pub(crate) mod tickets;
 mod timers;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::{mem, time::Duration, vec::IntoIter};
 
@@ -67,7 +65,7 @@ pub use self::{
     },
 };
 use crate::{
-    base::{codec::Encode, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{codec::Encode, time::Time},
     client::{
         Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, Request, Response,
     },
@@ -156,11 +154,6 @@ impl<C, R> Server<C, R> {
         config.prepare(&mut replica);
         // The host bounds the calls. Only it knows which of them must not be refused.
         let client = Client::new(config.timeouts).without_limit().reading_from(config.node);
-        #[cfg(feature = "mutants")]
-        let client = match config.client_bug {
-            Some(bug) => client.with_mutant(bug),
-            None => client,
-        };
         let mut server = Self {
             state: if config.is_restoring { State::Restoring } else { State::Present },
             client: client.numbering_from(config.first_attempt),
@@ -229,9 +222,7 @@ impl<C, R> Server<C, R> {
             Input::Restored(restored) => self.on_restored(now, restored, out),
             Input::LongLoan => self.on_long_loan(),
             Input::Returned(lent) => self.on_returned(now, lent, out),
-            Input::Delivered { id, upto } => {
-                self.outbox.on_delivered(now.time, id, upto, &self.replica)
-            }
+            Input::Delivered { id, upto } => self.outbox.on_delivered(now.time, id, upto),
             Input::Idle => {
                 self.replica.forget_changes();
                 self.unsent.client.shrink_to_fit();
@@ -440,7 +431,7 @@ impl<C, R> Server<C, R> {
 
     /// Proposes an entry, refuses it, or lets it wait.
     fn admit(&mut self, now: Now<'_>, mut entry: Submission, out: &mut Effects<C, R>) {
-        let is_paused = now.node.is_paused() && !self.has_bug(Mutant::PauseIgnored);
+        let is_paused = now.node.is_paused();
         if self.is_lent()
             || self.waits_for_repair(&entry.command)
             || self.admission.must_pause(is_paused, &entry.command)
@@ -487,7 +478,7 @@ impl<C, R> Server<C, R> {
             return self.refuse(now, [entry.ticket], &error, out);
         }
         // The protocol may lead already, with votes that came after the clocks were last read.
-        if !self.leads() && self.trusts_peers() && !self.has_bug(Mutant::NewLeaderStampsAlone) {
+        if !self.leads() && self.trusts_peers() {
             self.stamps.expire();
         }
         let command = Envelope::stamped(entry.command, self.stamp(now, out));
@@ -643,7 +634,7 @@ impl<C, R> Server<C, R> {
                 Output::Route { leader } => self.on_route(now, leader, out),
                 // Members with the previous release could not read it, so the log is kept instead.
                 Output::TakeSnapshot(_) if !self.replica.is_saveable() => {
-                    self.releases.on_skipped_snapshot(now, &self.replica);
+                    self.releases.on_skipped_snapshot(now);
                     out.push(Effect::SkipSnapshot)
                 }
                 Output::TakeSnapshot(cut) if cut.index < self.loaded_checkpoint => {
@@ -678,9 +669,7 @@ impl<C, R> Server<C, R> {
             let time_before = self.replica.now();
             let versions_before = self.replica.versions();
             let reply = self.replica.apply_commands(entry, commands);
-            if !self.replica.node_bugs.has(NodeMutant::FailedReadApplied)
-                && self.stop_if_read_failed(now, out)
-            {
+            if self.stop_if_read_failed(now, out) {
                 break;
             }
             if self.replica.stopped().is_some() {
@@ -736,7 +725,7 @@ impl<C, R> Server<C, R> {
                 self.on_claim_applied(now, ticket, out)
             }
             // The caller sends the command again, and another replica has its reply.
-            (Some(ticket), ..) if self.withholds_replies() => {
+            (Some(ticket), ..) if self.has_diverged() => {
                 self.refuse(now, [ticket], &SubmitError::LeadershipLost, out)
             }
             // The entry waits until the transaction has ended.

@@ -4,8 +4,8 @@
 use std::{mem, vec::IntoIter};
 
 use super::{Effect, Effects, Now, Server, State};
+use crate::state::replica::Mutant;
 use crate::{
-    base::node_mutant::Mutant as NodeMutant,
     contract::{
         error::SubmitError,
         log::{Decided, Index},
@@ -55,7 +55,7 @@ impl<C, R> Server<C, R> {
     pub(super) fn skip_checkpointed(&mut self, entries: &mut IntoIter<Decided>) {
         while let Some(entry) = entries.as_slice().first()
             && entry.index <= self.loaded_checkpoint.min(self.replica.applied())
-            && !self.replica.node_bugs.has(NodeMutant::CheckpointAppliedAgain)
+            && !self.has_bug(Mutant::CheckpointAppliedAgain)
         {
             self.backlog.subtract(entry);
             entries.next();

@@ -23,7 +23,7 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::{ENTRY_LIMIT, EffectCommand, Item, Kind, Spans},
-        replica::{AnyReplica, Mutant},
+        replica::AnyReplica,
         request::split_key,
         spans::{Routes, Span},
     },
@@ -183,7 +183,7 @@ impl Outbox {
     }
 
     /// Notes that the receiver of a delivery has all its messages up to a revision.
-    pub(super) fn on_delivered(&mut self, now: Time, id: u64, mut upto: u64, replica: &AnyReplica) {
+    pub(super) fn on_delivered(&mut self, now: Time, id: u64, mut upto: u64) {
         for recipient in self.recipients.values_mut() {
             let Some(place) = recipient.in_flight.iter().position(|delivery| delivery.id == id)
             else {
@@ -191,7 +191,7 @@ impl Outbox {
             };
             let InFlight { queue_id, last_revision, .. } = recipient.in_flight.swap_remove(place);
             let Some(queue) = recipient.queues.get_mut(&queue_id) else { return };
-            if upto > last_revision || replica.bugs().has(Mutant::FailedDeliveryAcknowledged) {
+            if upto > last_revision {
                 upto = last_revision;
             }
             // The pause doubles, unless at least one message has arrived.

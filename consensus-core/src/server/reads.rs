@@ -8,15 +8,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Effect, Effects, Event, Now, Server, State,
     byzantine::is_signed,
     tickets::{Requester, own_attempt},
 };
 use crate::{
-    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, time::Time},
+    base::time::Time,
     contract::{
         error::SubmitError,
         log::Index,
@@ -24,7 +22,7 @@ use crate::{
         read::{Read, ReadLevel},
     },
     state::{
-        replica::{Mutant, Rejection, Versions},
+        replica::{Rejection, Versions},
         transaction::Blocked,
     },
 };
@@ -105,7 +103,6 @@ impl<C, R> Server<C, R> {
         at: Index,
         out: &mut Effects<C, R>,
     ) {
-        mutant! { let at = wrong::read_before_applied(self.replica.bugs(), at) }
         self.reads.wait(at, ticket);
         self.serve_reads(now, out);
     }
@@ -116,7 +113,7 @@ impl<C, R> Server<C, R> {
         if self.reads.is_empty() {
             return;
         }
-        if self.is_lent() && !self.has_bug(Mutant::LentStateRead) {
+        if self.is_lent() {
             self.refer_to_leader(now, out);
         } else if !self.has_diverged() && !matches!(self.state, State::Unreadable(_)) {
             while let Some(ticket) = self.reads.pop_ready(self.replica.applied()) {
@@ -207,9 +204,7 @@ impl<C, R> Server<C, R> {
         // A witness has no state, so it lacks nothing. A new member gives the same refusal until its
         // first snapshot has arrived, and so does an EPaxos replica that is behind.
         let needs_no_state = matches!(refusal, Some(SubmitError::NoState { .. }))
-            && (self.is_stopped()
-                || now.node.membership().is_witness(self.config.node)
-                || self.replica.node_bugs.has(NodeMutant::EmptyReplicaIsCurrent));
+            && (self.is_stopped() || now.node.membership().is_witness(self.config.node));
         self.set_caught_up(refusal.is_none() || needs_no_state, out);
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Config, Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
-    base::{codec::Decode, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{codec::Decode, time::Time},
     contract::membership::{
         change::{Change, ChangeError},
         voters::NodeId,
@@ -76,8 +76,8 @@ impl MemberReleases {
     }
 
     /// Notes that a snapshot was skipped, because the group is not raised yet.
-    pub(super) fn on_skipped_snapshot(&mut self, now: Now<'_>, replica: &AnyReplica) {
-        self.watch_absence(now, replica);
+    pub(super) fn on_skipped_snapshot(&mut self, now: Now<'_>) {
+        self.watch_absence(now);
         self.known.on_skipped_snapshot();
         let is_down = |member: &NodeId| *member != self.node && !now.node.is_present(*member);
         let down_members = Vec::from_iter(now.node.possible_members().members().filter(is_down));
@@ -99,7 +99,7 @@ impl MemberReleases {
         if replica.is_saveable() {
             return None;
         }
-        if !self.known.has_wait_ended() && !self.waits_only_for_leader(now, replica) {
+        if !self.known.has_wait_ended() && !self.waits_only_for_leader(now) {
             return None;
         }
         let Duty::Raise(GroupCommand::Raise { mut to, fields }) = self.duty(now, replica)? else {
@@ -108,20 +108,17 @@ impl MemberReleases {
         let present = replica.versions();
         // A leader that has not heard from an absent member refuses a later version of the framework,
         // and with it the whole request. Version 1 is the first that knows this command.
-        if !replica.node_bugs.has(NodeMutant::FollowerRaisesFramework) {
-            to.framework = present.framework.max(1);
-        }
+        to.framework = present.framework.max(1);
         (to.program > present.program).then_some(GroupCommand::Raise { to, fields })
     }
 
     /// Returns whether this node keeps skipping snapshots while a member is down for which it does
     /// not wait itself. Releases are kept only in memory, so the leader may not know that this member
     /// was updated before it went down.
-    fn waits_only_for_leader(&self, now: Now<'_>, replica: &AnyReplica) -> bool {
+    fn waits_only_for_leader(&self, now: Now<'_>) -> bool {
         self.skipped_snapshots >= SKIPPED_SNAPSHOTS_MAX
             && !self.known.awaits_absent()
             && self.down_members.iter().any(|member| !now.node.is_present(*member))
-            && !replica.node_bugs.has(NodeMutant::InformedFollowerWaits)
     }
 
     /// Checks that the members can read the messages with which a change ends their epoch.
@@ -153,9 +150,8 @@ impl MemberReleases {
         if removes_dead_member { Ok(()) } else { Err(ChangeError::Updating) }
     }
 
-    fn watch_absence(&mut self, now: Now<'_>, replica: &AnyReplica) {
+    fn watch_absence(&mut self, now: Now<'_>) {
         self.known.watch_absence(
-            replica,
             (self.node, &now.node.possible_members()),
             now.time,
             self.election_timeout,
@@ -222,7 +218,7 @@ impl MemberReleases {
         if replica.is_saveable() {
             self.known.forget_absence();
         } else {
-            self.watch_absence(now, replica);
+            self.watch_absence(now);
             self.review_later(now.time);
         }
         let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_present);
@@ -364,6 +360,5 @@ impl<C, R> Server<C, R> {
     /// must know that all states can be converted. Its result holds for the other replicas too.
     fn has_tried_upcast(&self) -> bool {
         !self.replica.is_checking_upcast()
-            || self.replica.node_bugs.has(NodeMutant::RaisedBeforeUpcastTried)
     }
 }

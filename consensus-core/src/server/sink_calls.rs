@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use super::Server;
 use crate::{
-    base::node_mutant::Mutant as NodeMutant,
     client::CallId,
     contract::process::Ticket,
     state::{effects::sinks::SINK_REPLIES_FROM, replica::FROM_SINK},
@@ -31,8 +30,7 @@ impl<C, R> Server<C, R> {
         if !self.client.is_from_sink(call) {
             return;
         }
-        let is_mark_known = self.rules().versions().framework >= SINK_REPLIES_FROM;
-        if is_mark_known || self.replica.node_bugs.has(NodeMutant::SinkCallMarkedEarly) {
+        if self.rules().versions().framework >= SINK_REPLIES_FROM {
             *entry = with_mark_toggled(entry);
         }
     }
@@ -46,9 +44,7 @@ impl<C, R> Server<C, R> {
         if !is_marked || self.config.framework_version < SINK_REPLIES_FROM {
             return;
         }
-        if !self.replica.node_bugs.has(NodeMutant::FullOutboxRefusesSink) {
-            self.admission.tickets_of_sinks.insert(ticket);
-        }
+        self.admission.tickets_of_sinks.insert(ticket);
         *entry = with_mark_toggled(entry);
     }
 }

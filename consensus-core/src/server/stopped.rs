@@ -2,7 +2,6 @@
 //! because its state has diverged, or because its changes cannot be written.
 
 use super::{Effect, Effects, Event, ProtocolInput, Server, State};
-use crate::{base::node_mutant::Mutant as NodeMutant, state::replica::Mutant};
 
 impl<C, R> Server<C, R> {
     /// Returns whether the replica has stopped serving.
@@ -19,12 +18,6 @@ impl<C, R> Server<C, R> {
             && (!self.has_diverged() || self.trusts_peers())
     }
 
-    /// Returns whether the replies of this replica may be wrong, so that no caller must get them.
-    #[inline]
-    pub(super) fn withholds_replies(&self) -> bool {
-        self.has_diverged() && !self.replica.node_bugs.has(NodeMutant::DivergedLeaderAnswers)
-    }
-
     /// Returns why the replica has stopped serving, if it has.
     pub fn stop_reason(&self) -> Option<String> {
         match (self.digests.divergence(), &self.state) {
@@ -38,7 +31,7 @@ impl<C, R> Server<C, R> {
     }
 
     pub(super) fn has_diverged(&self) -> bool {
-        self.digests.divergence().is_some() && !self.has_bug(Mutant::DivergedServes)
+        self.digests.divergence().is_some()
     }
 
     /// Tells the host and the peers if the replica has stopped, or continues.

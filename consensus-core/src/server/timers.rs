@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    base::{
-        node_mutant::Mutant as NodeMutant,
-        time::{Time, WallTime},
-    },
+    base::time::{Time, WallTime},
     client::CallId,
     state::{
         effects::{ENTRY_LIMIT, EffectCommand},
@@ -72,10 +69,7 @@ impl Timers {
         let Some(first) = replica.effects().next_timer() else { return };
         let left = first.time().since(wall);
         let tolerated = (left / UNLOGGED_SHARE).min(UNLOGGED_MAX);
-        if !left.is_zero()
-            && unlogged >= tolerated
-            && !replica.node_bugs.has(NodeMutant::SlowTimeNotLogged)
-        {
+        if !left.is_zero() && unlogged >= tolerated {
             self.firing = propose(EffectCommand::Fire { behind: None });
         }
     }
@@ -121,9 +115,7 @@ impl Timers {
         replica: &AnyReplica,
         propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
     ) {
-        let may_fire = self.firing.is_none()
-            && !replica.is_outbox_full()
-            && !replica.node_bugs.has(NodeMutant::LaggingNodeServes);
+        let may_fire = self.firing.is_none() && !replica.is_outbox_full();
         let first_due = replica.due_timers(wall).find(|(_, is_locked)| !is_locked);
         let Some((timer, _)) = first_due.filter(|_| may_fire) else {
             return self.forget_neglected();

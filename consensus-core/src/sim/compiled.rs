@@ -5,8 +5,7 @@
 //! The module exists only with the feature `mutants`, which tests have and applications do not.
 
 use super::{
-    Plan, Report, SagaTally, Shrunk, Store, Subject, TransactionTally, Workload, decide, eventual,
-    run, saga, shrink, shrink_decisions, transaction,
+    Plan, Report, Shrunk, Store, Subject, Workload, decide, eventual, run, shrink, shrink_decisions,
 };
 use crate::protocols::{
     log_protocol::LogProtocol,
@@ -45,13 +44,6 @@ pub static STORE_SIMULATIONS: &[(Run, Shrink)] = &[
 /// The simulations of decisions, by protocol.
 pub static DECISION_SIMULATIONS: [(Decide, ShrinkDecisions); 2] =
     [of_decisions::<paxos::Role>(), of_decisions::<fast_paxos::Role>()];
-
-/// The simulation of sagas.
-pub static SAGA_SIMULATION: fn(&Plan, u64) -> (Report, SagaTally) = saga::run::<true>;
-
-/// The simulation of transactions.
-pub static TRANSACTION_SIMULATION: fn(&Plan, usize) -> (Report, TransactionTally) =
-    transaction::run::<true>;
 
 type RunEventual = fn(&Plan, Option<&dyn Subject>, usize) -> Report;
 

@@ -29,8 +29,9 @@
 //! * `faults/`: what each fault does; changes of members, releases and keys; replicas that lie.
 //! * `checks/`: whether what callers and subscribers were told agrees with the log.
 //!
-//! `decision/` simulates protocols that decide one value, `eventual/` eventual groups, `saga/`
-//! sagas, and `transaction/` transactions across groups. `histories/` checks recorded histories.
+//! `decision/` simulates protocols that decide one value, and `eventual/` eventual groups.
+//! `histories/` checks recorded histories. Sagas and transactions across groups run in the search
+//! over whole nodes, in `consensus-actors`.
 //!
 //! # How a run is drawn
 //!
@@ -80,28 +81,6 @@
 //! chosen value; promises only grow, and are durable before a message carries them. At the end
 //! every node that kept its disk must answer. Callers must have been told one value that a caller
 //! had proposed, and no read may miss it that began after a caller was told.
-//!
-//! **Sagas.** `saga/` runs random graphs of steps. Executors are killed, or are replaced and go on
-//! for a while. Participants restart. Requests and replies are lost, late or repeated. Callers
-//! cancel sagas, and sagas have deadlines. Each effect is checked when it happens: it happens once,
-//! after its intent is in the log, in order, never for a replaced executor, and never in the wrong
-//! direction. When a saga has ended, all of its effects stand, or none. In half of the runs sagas
-//! lock keys, have steps that are sagas, up to two levels deep, and are given up by operators
-//! (`nested.rs`, `isolation.rs`): two sagas that name one key never run at once, none overtakes
-//! another or deadlocks, and at the end all keys are free. What the actors' executor keeps of sagas
-//! that ended is modelled there, not run.
-//!
-//! **Transactions.** `transaction/` runs transactions across four groups and a service, and single
-//! operations beside them. Coordinators fail between any two effects, or pause until their
-//! transactions have expired. Leaders change and lose entries. Replicas are restored from their
-//! snapshots, and wall clocks differ. Messages are lost, late or repeated. Callers repeat calls
-//! with an idempotency key while these are under way. A model carries out each transaction when its
-//! home commits it, and each other operation when its group does. Every reply must be the model's,
-//! and so must every state that is not locked. No caller may be told that nothing is applied if
-//! something is, or will be. Transactions must never wait for each other in a cycle. At the end
-//! everything is finished, and the versions of accounts that operations have read and written must
-//! allow one order of all operations that agrees with true time (`history.rs`). The logs of the
-//! groups are queues there, and operators' decisions are not simulated.
 //!
 //! **Releases.** In two runs of five, nodes begin with an earlier release of the program, of
 //! version 1, which lacks two commands and a field. Nodes restart with the later release in any
@@ -161,8 +140,6 @@ mod faults;
 mod histories;
 mod log;
 mod node;
-mod saga;
-mod transaction;
 mod workloads;
 
 pub use checks::order::in_true_time;
@@ -186,11 +163,6 @@ pub use histories::{
 pub use log::{
     runner::{Run, run},
     sites::Sites,
-};
-pub use saga::{SAGA_FAULTS, Tally as SagaTally, sagas, sagas_with_tally, shrink_sagas};
-pub use transaction::{
-    TRANSACTION_FAULTS, Tally as TransactionTally, shrink_transactions, transactions,
-    transactions_with_tally,
 };
 #[doc(hidden)]
 pub use workloads::moves::move_keys;

@@ -7,11 +7,9 @@ use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 pub use rmp_serde::decode::Error as StateError;
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::state::mutant::Mutant;
 use crate::{
-    base::{
-        bug_switch::Bugs, interface::Interface, msgpack::read_stream,
-        node_mutant::Mutant as NodeMutant, time::WallTime,
-    },
+    base::{bug_switch::Bugs, interface::Interface, msgpack::read_stream, time::WallTime},
     contract::{log::Index, process::GroupId, read::ReadLevel},
     state::{
         dot::{Dot, Writer},
@@ -394,7 +392,7 @@ pub struct Cx<S = ()> {
     pub(super) failure: Option<Failure>,
     pub(super) rerun: Option<Box<Rerun>>,
     pub(super) secret: Option<Secret>,
-    pub(super) bugs: Bugs<NodeMutant>,
+    pub(super) bugs: Bugs<Mutant>,
     state: PhantomData<fn() -> S>,
 }
 

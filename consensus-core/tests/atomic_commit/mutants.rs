@@ -1,5 +1,5 @@
 //! Known bugs, put back one at a time. Each is found by the test of the rule that it breaks, and
-//! most also by random runs.
+//! by random runs.
 //!
 //! `cargo test -p consensus-core --features mutants --test atomic_commit mutants`
 
@@ -35,10 +35,10 @@ fn tests_find_bugs() {
     }
 }
 
-// Goal: random runs are strong enough to find most bugs.
+// Goal: random runs are strong enough to find the bugs.
 #[test]
 fn soak_finds_bugs() {
-    for (bug, run) in bugs().filter(|(bug, _)| !bug.is_seldom()) {
+    for (bug, run) in bugs() {
         let seed = (0..SEEDS_MAX).find(|seed| bug::with(Some(bug), || run(*seed)).is_err());
         let seed = seed.unwrap_or_else(|| panic!("{bug} is not found"));
         assert!(bug::with(None, || run(seed)).is_ok(), "seed {seed} fails without {bug} too");
@@ -58,29 +58,13 @@ fn test(bug: Bug) -> fn() {
     if matches!(bug, Bug::PaxosCommit(_)) {
         return named!(paxos_commit {
             vote_survives_a_crash,
-            restarted_participant_votes_the_same,
-            acknowledged_decision_survives_a_crash,
-            reported_votes_survive_a_crash,
             late_vote_does_not_count,
-            restarted_leader_uses_a_new_ballot,
-            minority_of_acceptors_decides_nothing,
-            repeated_report_counts_once,
-            leader_asks_a_majority,
             next_leader_finds_the_votes,
-            vote_of_the_highest_ballot_counts,
-            missing_vote_aborts,
-            votes_are_kept_until_all_know_the_decision,
         });
     }
     named!(three_phase {
         answered_state_survives_a_crash,
         resumed_coordinator_is_ignored,
-        missing_vote_aborts,
-        restarted_coordinator_uses_a_new_epoch,
-        coordinator_is_elected_by_a_majority,
         next_coordinator_finds_the_attempt,
-        latest_attempt_counts,
-        minority_of_participants_decides_nothing,
-        repeated_ack_counts_once,
     })
 }

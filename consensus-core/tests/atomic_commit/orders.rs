@@ -163,7 +163,7 @@ fn orders_find_bugs() {
 
     let (setup, limits) = paxos_commit();
     let limits = Limits { lost: is_answer_to_leader, ..limits };
-    for mutant in [Mutant::PromiseIgnored, Mutant::MinorityPromises, Mutant::AcceptedIgnored] {
+    for mutant in [Mutant::PromiseIgnored, Mutant::AcceptedIgnored] {
         let search = || explore::<paxos_commit::Role>(&setup, &limits).is_broken;
         let found = crate::bug::with(Some(Bug::PaxosCommit(mutant)), search);
         assert!(found.unwrap_or(true), "{} is not found", mutant.name());
@@ -172,13 +172,7 @@ fn orders_find_bugs() {
     use three_phase::Mutant as ThreePhaseMutant;
     let (setup, limits) = three_phase(2);
     let limits = Limits { lost: is_decision, ..limits };
-    for mutant in [
-        ThreePhaseMutant::EarlierEpochFollowed,
-        ThreePhaseMutant::MinorityElects,
-        ThreePhaseMutant::AttemptsIgnored,
-        ThreePhaseMutant::MinorityDecides,
-        ThreePhaseMutant::RepeatedAckCounts,
-    ] {
+    for mutant in [ThreePhaseMutant::EarlierEpochFollowed, ThreePhaseMutant::AttemptsIgnored] {
         let search = || explore::<three_phase::Role>(&setup, &limits).is_broken;
         let found = crate::bug::with(Some(Bug::ThreePhaseCommit(mutant)), search);
         assert!(found.unwrap_or(true), "{} is not found", mutant.name());

@@ -31,7 +31,9 @@ fn bytes_of_a_visit(cluster: &mut Cluster) -> usize {
 
 // Goal: additions under keys count once, although both sides of a cut have run them, and their
 // record stays small.
-pub(crate) fn repeats_count_once_after_a_long_cut(mut cluster: Cluster) {
+#[test]
+fn repeats_count_once_after_a_long_cut() {
+    let mut cluster = Cluster::with_rounds();
     cluster.isolated = [3].into();
     for key in 0..300 {
         visit(&mut cluster, 1, key, 1).unwrap();
@@ -57,7 +59,7 @@ fn repeats_count_once_among_cuts_restarts_and_resets() {
             draws += 1;
             twox_hash::XxHash3_64::oneshot_with_seed(seed, &draws.to_le_bytes()) % below
         };
-        let mut cluster = Cluster::with_rounds(None);
+        let mut cluster = Cluster::with_rounds();
         let mut sent = 0_i64;
         let mut certain = 0_i64;
         let mut filler = 100;
@@ -115,7 +117,7 @@ fn repeats_count_once_across_the_raise() {
 #[test]
 fn repeat_survives_a_concurrent_reset() {
     for resets in [1, 3] {
-        let mut cluster = Cluster::with_rounds(None);
+        let mut cluster = Cluster::with_rounds();
         cluster.isolated = [3].into();
         for (key, node) in (0..80).flat_map(|key| [(key, 1), (key, 3)]) {
             visit(&mut cluster, node, key, 1).unwrap();
@@ -128,7 +130,7 @@ fn repeat_survives_a_concurrent_reset() {
 // Goal: an idempotency key counts for the state that is called.
 #[test]
 fn key_counts_for_its_state() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     visit(&mut cluster, 1, 7, 1).unwrap();
     assert_eq!(visit(&mut cluster, 2, 7, 2), Err(Failure::KeyReused));
     let other = Request { key: "bob".to_owned(), ..request(command(Visit(2)), Level::One) };

@@ -11,7 +11,7 @@ use consensus_core::{
     eventual::{
         Action, AddWinsSet, Answered, Config, Counter, Effect, Failure, FieldError, FieldReader,
         FieldWriter, Input, JournalRecord, LastWrite, Level, Machine, Members, Mergeable, Message,
-        Metadata, Mutant, Replica, Request, VersionContext, Versions, Writer,
+        Metadata, Replica, Request, VersionContext, Versions, Writer,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,6 @@ pub(crate) struct Cluster {
     pub(crate) members: Members,
     /// The state of that log. Without it, no round or view ends.
     log: Option<Metadata>,
-    bug: Option<Mutant>,
     segment_bytes: Option<usize>,
     /// Changes the configuration of the nodes that start from now on.
     pub(crate) reconfigure: Option<fn(&mut Config)>,
@@ -141,8 +140,8 @@ impl Cluster {
     }
 
     /// Creates a cluster whose log reaches all nodes that are not isolated, at each tick.
-    pub(crate) fn with_rounds(bug: Option<Mutant>) -> Self {
-        Self { log: Some(Metadata::default()), bug, ..Self::default() }.start_all()
+    pub(crate) fn with_rounds() -> Self {
+        Self { log: Some(Metadata::default()), ..Self::default() }.start_all()
     }
 
     pub(crate) fn with_journal_files_of(bytes: usize) -> Self {
@@ -166,7 +165,6 @@ impl Cluster {
         if let Some(reconfigure) = self.reconfigure {
             reconfigure(&mut config);
         }
-        let config = self.bug.into_iter().fold(config, Config::with_mutant);
         let disk = self.disks.entry(node).or_default().clone();
         let mut effects = Vec::new();
         let mut replica = Replica::recover(config, self.clocks(node), disk, &mut effects);

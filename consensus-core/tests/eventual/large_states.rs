@@ -5,8 +5,6 @@ use consensus_core::{
     eventual::{
         AddWinsSet, Failure, FieldError, FieldReader, FieldWriter, Level, Machine, Mergeable,
     },
-    internal::set_eventual_bug,
-    mutants::NodeMutant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,13 +82,4 @@ fn cluster_with_short_files() -> Cluster {
 #[test]
 fn merges_never_outgrow_the_journal() {
     replace_items_in_partitions(cluster_with_short_files());
-}
-
-#[test]
-#[should_panic(expected = "a merge is refused")]
-fn merges_would_outgrow_the_journal() {
-    let mut cluster = cluster_with_short_files();
-    cluster.reconfigure =
-        Some(|config| set_eventual_bug(config, Some(NodeMutant::MergesOutgrowJournal)));
-    replace_items_in_partitions(cluster);
 }

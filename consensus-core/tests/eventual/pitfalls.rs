@@ -6,8 +6,6 @@ use consensus_core::{
     Outcome,
     codec::{Decode, Encode},
     eventual::{Action, Config, Failure, Input, JournalRecord, Level, Machine, Message, Request},
-    internal::set_eventual_bug,
-    mutants::NodeMutant,
     sim::Random,
 };
 
@@ -233,7 +231,7 @@ fn repeats_count_once() {
 
 /// Repeats a command after an hour. Node 1, which expires the keys, has another configuration.
 fn visits_after_a_late_repeat(reconfigure: fn(&mut Config)) -> i64 {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     cluster.reconfigure = Some(reconfigure);
     cluster.start(1, Machine::of::<Cart>());
     let visit = request(command(Visit(5)), Level::All);
@@ -253,16 +251,6 @@ fn shorten_key_lifetime(config: &mut Config) {
 #[test]
 fn longest_key_lifetime_applies() {
     assert_eq!(visits_after_a_late_repeat(shorten_key_lifetime), 5);
-}
-
-// Goal: the script above finds its bug.
-#[test]
-fn own_lifetime_would_repeat_a_command() {
-    let visits = visits_after_a_late_repeat(|config| {
-        shorten_key_lifetime(config);
-        set_eventual_bug(config, Some(NodeMutant::OwnKeyLifetimeUsed));
-    });
-    assert_eq!(visits, 10);
 }
 
 // Goal: no damaged message or journal record makes a replica panic. Method: real

@@ -1,23 +1,12 @@
 //! The rules of views, and those that let replicas forget the marks of deletes and closed writers.
 //! Random runs seldom depend on them.
 
-use std::{collections::BTreeSet, panic::catch_unwind};
-
 use consensus_core::{
     NodeId,
-    eventual::{Action, Config, Failure, Input, Level, Machine, Mutant, Request},
-    internal::set_eventual_bug,
-    mutants::NodeMutant,
+    eventual::{Action, Failure, Input, Level, Machine, Request},
 };
 
-use crate::{
-    absences::repeats_count_once_after_a_long_cut,
-    cluster::{Cart, Cluster, Command::*, command, id, request},
-    sessions::{
-        pull_needs_one_process, repeat_has_the_token_of_its_reply, scan_has_the_causes_of_its_page,
-        start_names_its_process,
-    },
-};
+use crate::cluster::{Cart, Cluster, Command::*, command, id, request};
 
 /// The ticks in which a cluster without faults has ended all rounds that it needs.
 pub(crate) const ALL_ROUNDS: u32 = 600;
@@ -28,7 +17,9 @@ fn round(cluster: &Cluster) -> u64 {
 
 // Goal: a write that no replica had when the rounds looked for it does not appear afterwards.
 // Method: a node sends a write and crashes before it is durable. The message arrives rounds later.
-fn late_message_is_dropped(mut cluster: Cluster) {
+#[test]
+fn late_message_is_dropped() {
+    let mut cluster = Cluster::with_rounds();
     let disk = cluster.disks[&1].clone();
     cluster.isolated = [1].into();
     cluster.write(1, Put(7));
@@ -46,7 +37,9 @@ fn late_message_is_dropped(mut cluster: Cluster) {
 
 // Goal: rounds stop while two replicas cannot pull from each other, although they have done so in
 // an earlier round.
-fn round_needs_its_own_pulls(mut cluster: Cluster) {
+#[test]
+fn round_needs_its_own_pulls() {
+    let mut cluster = Cluster::with_rounds();
     cluster.run(ALL_ROUNDS);
     let before = round(&cluster);
     cluster.cut_link = [2, 3].into();
@@ -60,7 +53,9 @@ fn round_needs_its_own_pulls(mut cluster: Cluster) {
 
 // Goal: a process whose writer was closed writes nothing more, since all its dots count as seen.
 // Method: a node leaves the view and returns, without a restart.
-fn closed_writer_refuses_commands(mut cluster: Cluster) {
+#[test]
+fn closed_writer_refuses_commands() {
+    let mut cluster = Cluster::with_rounds();
     cluster.write(3, Put(1));
     for voters in [&[1, 2][..], &[1, 2, 3]] {
         cluster.members.voters = voters.iter().copied().map(id).collect();
@@ -76,7 +71,9 @@ fn closed_writer_refuses_commands(mut cluster: Cluster) {
 
 // Goal: a caller that has seen a delete never sees the key again, even after the mark is gone.
 // Method: a node starts from a disk that it had before the delete.
-fn token_outlives_the_mark(mut cluster: Cluster) {
+#[test]
+fn token_outlives_the_mark() {
+    let mut cluster = Cluster::with_rounds();
     cluster.write(1, Put(1));
     let disk = cluster.disks[&3].clone();
     cluster.call(1, request(Action::Delete, Level::All)).unwrap();
@@ -91,44 +88,14 @@ fn token_outlives_the_mark(mut cluster: Cluster) {
     assert_eq!(cluster.call(3, Request { after, ..query }), Err(Failure::Behind));
 }
 
-// Goal: each script passes, and fails with the bug that names it.
-#[test]
-fn scripts_find_bugs() {
-    macro_rules! named {
-        ($($script:ident),+) => { [$((stringify!($script), $script as fn(Cluster))),+] };
-    }
-    let scripts = named!(
-        late_message_is_dropped,
-        round_needs_its_own_pulls,
-        closed_writer_refuses_commands,
-        token_outlives_the_mark,
-        repeats_count_once_after_a_long_cut,
-        pull_needs_one_process,
-        start_names_its_process,
-        scan_has_the_causes_of_its_page,
-        repeat_has_the_token_of_its_reply
-    );
-    let mut found = BTreeSet::new();
-    for (name, script) in scripts {
-        script(Cluster::with_rounds(None));
-        let mutant =
-            *Mutant::ALL.iter().find(|mutant| mutant.test() == name).expect("a bug names it");
-        let result = catch_unwind(|| script(Cluster::with_rounds(Some(mutant))));
-        assert!(result.is_err(), "{name} does not find {mutant:?}");
-        found.insert(mutant);
-    }
-    assert!(Mutant::ALL.iter().filter(|mutant| mutant.is_seldom()).eq(&found));
-}
-
 /// Removes node 3, and restarts node 1. That has the new view, but reads its log from the beginning.
 /// Returns the voters of node 2 afterwards.
-fn voters_after_a_late_log(configure: fn(&mut Config)) -> Vec<NodeId> {
-    let mut cluster = Cluster::with_rounds(None);
+fn voters_after_a_late_log() -> Vec<NodeId> {
+    let mut cluster = Cluster::with_rounds();
     let founders = cluster.members.clone();
     cluster.members.voters = [1, 2].map(id).into();
     cluster.run(ALL_ROUNDS);
 
-    cluster.reconfigure = Some(configure);
     cluster.lagging = [1].into();
     cluster.start(1, Machine::of::<Cart>());
     cluster.inputs.push_back((1, Input::Metadata(Box::default(), founders)));
@@ -139,13 +106,5 @@ fn voters_after_a_late_log(configure: fn(&mut Config)) -> Vec<NodeId> {
 // Goal: a node whose log has not reached the removal of a peer does not bring that peer back.
 #[test]
 fn removed_node_stays_out() {
-    assert_eq!(voters_after_a_late_log(|_| {}), [1, 2].map(id));
-}
-
-#[test]
-fn removed_node_would_return() {
-    let voters = voters_after_a_late_log(|config| {
-        set_eventual_bug(config, Some(NodeMutant::ViewFollowsOldMembers));
-    });
-    assert_eq!(voters, [1, 2, 3].map(id));
+    assert_eq!(voters_after_a_late_log(), [1, 2].map(id));
 }

@@ -49,7 +49,7 @@ fn deliver(cluster: &mut Cluster, from: u64, to: u64) {
 // Method: node 3 gets the reply from node 2, but not the post from node 1.
 #[test]
 fn reader_of_a_reply_sees_the_post() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     cluster.cut_link = [1, 3].into();
     let post = put(&mut cluster, 1, "post", None);
     put(&mut cluster, 2, "reply", Some(&post));
@@ -70,7 +70,7 @@ fn reader_of_a_reply_sees_the_post() {
 // has received, for all keys.
 #[test]
 fn restarted_node_knows_what_it_has() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     cluster.isolated = [3].into();
     let token = put(&mut cluster, 2, "first", None);
     cluster.isolated = [1].into();
@@ -84,7 +84,7 @@ fn restarted_node_knows_what_it_has() {
 // Goal: after a lost batch, a replica becomes complete although its pull is outdated when it ends.
 #[test]
 fn batches_behind_a_gap_count_after_a_pull() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     cluster.isolated = [1, 2, 3].into();
     put(&mut cluster, 1, "lost", None);
     cluster.run(1);
@@ -99,7 +99,7 @@ fn batches_behind_a_gap_count_after_a_pull() {
 // Goal: two nodes that have all batches of a dead one between them serve its token.
 #[test]
 fn replicas_combine_their_batches() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     let mut token = Context::default();
     for (key, cut_off) in [("a", 2), ("b", 3), ("c", 2), ("d", 3)] {
         cluster.cut_link = [1, cut_off].into();
@@ -112,7 +112,7 @@ fn replicas_combine_their_batches() {
 // Goal: a token grows neither with the keys that its session uses, nor with the restarts of nodes.
 #[test]
 fn tokens_stay_short() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     let mut token = Context::default();
     for number in 0..300 {
         let node = number % 3 + 1;
@@ -130,7 +130,7 @@ fn tokens_stay_short() {
 // Goal: a token that names changes to come fails its own call, and does not remove them later.
 #[test]
 fn invented_token_does_no_harm() {
-    let mut cluster = Cluster::with_rounds(None);
+    let mut cluster = Cluster::with_rounds();
     let real = SessionToken::new(GroupId(7), "post", put(&mut cluster, 1, "first", None));
     let invented: SessionToken = real.to_string().replacen('.', ".ff", 1).parse().unwrap();
     let after = invented.context_for(GroupId(7), "post").cloned();
@@ -143,7 +143,9 @@ fn invented_token_does_no_harm() {
 
 // Goal: a replica does not believe a peer's first answer if the peer restarts during the pull.
 // Method: the peer comes back without its last write.
-pub(crate) fn pull_needs_one_process(mut cluster: Cluster) {
+#[test]
+fn pull_needs_one_process() {
+    let mut cluster = Cluster::with_rounds();
     let disk = cluster.disks[&1].clone();
     cluster.isolated = [1, 2, 3].into();
     let token = put(&mut cluster, 1, "post", None);
@@ -160,7 +162,9 @@ pub(crate) fn pull_needs_one_process(mut cluster: Cluster) {
 // Goal: a node does not take a change of its earlier process that a peer has sent back for one that
 // it has journaled itself.
 // Method: a node loses two writes, gets the second one from a peer, and restarts again.
-pub(crate) fn start_names_its_process(mut cluster: Cluster) {
+#[test]
+fn start_names_its_process() {
+    let mut cluster = Cluster::with_rounds();
     let disk = cluster.disks[&1].clone();
     cluster.isolated = [1].into();
     let token = put(&mut cluster, 1, "post", None);
@@ -175,7 +179,9 @@ pub(crate) fn start_names_its_process(mut cluster: Cluster) {
 }
 
 // Goal: a scan in a session does not list a reply without its post. One without a token does.
-pub(crate) fn scan_has_the_causes_of_its_page(mut cluster: Cluster) {
+#[test]
+fn scan_has_the_causes_of_its_page() {
+    let mut cluster = Cluster::with_rounds();
     cluster.cut_link = [1, 3].into();
     let post = put(&mut cluster, 1, "post", None);
     put(&mut cluster, 2, "reply", Some(&post));
@@ -192,7 +198,9 @@ pub(crate) fn scan_has_the_causes_of_its_page(mut cluster: Cluster) {
 // Goal: after the stored reply of a command that has changed nothing, a caller sees no older state
 // than that command did.
 // Method: hints bring the idempotency key to node 3. Large states fill their first batch.
-pub(crate) fn repeat_has_the_token_of_its_reply(mut cluster: Cluster) {
+#[test]
+fn repeat_has_the_token_of_its_reply() {
+    let mut cluster = Cluster::with_rounds();
     cluster.isolated = [1, 2, 3].into();
     cluster.inputs.push_back((2, Input::Presence(id(3), false)));
     for key in ["a", "b"] {
@@ -215,14 +223,14 @@ pub(crate) fn repeat_has_the_token_of_its_reply(mut cluster: Cluster) {
 // Method: a token of a cluster that has run for longer.
 #[test]
 fn token_from_after_a_backup_is_served() {
-    let mut old = Cluster::with_rounds(None);
+    let mut old = Cluster::with_rounds();
     let mut token = Context::default();
     for _ in 0..3 {
         old.run(ALL_ROUNDS);
         old.start(1, Machine::of::<Cart>());
         token = put(&mut old, 1, "post", Some(&token));
     }
-    let mut restored = Cluster::with_rounds(None);
+    let mut restored = Cluster::with_rounds();
     assert_eq!(read(&mut restored, 1, "post", Some(&token)), Err(Failure::Behind));
     restored.run(ALL_ROUNDS);
     let last_round = restored.replicas[&1].status().round;

@@ -260,9 +260,7 @@ fn reads_are_linearizable_while_members_change() {
 #[test]
 #[should_panic(expected = "a read sees all earlier commits")]
 fn search_finds_a_pair_of_new_voters() {
-    use consensus_core::mutants::NodeMutant;
+    use consensus_core::raft::Mutant;
 
-    explore(reader_replaces_a_voter(|builder| {
-        builder.node_mutant(NodeMutant::ReadPairOfNewVoters)
-    }));
+    explore(reader_replaces_a_voter(|builder| builder.mutant(Mutant::ReadPairOfNewVoters)));
 }

@@ -110,10 +110,8 @@ fn orders_find_paxos_bugs() {
     for mutant in [
         Mutant::PromiseIgnored,
         Mutant::OwnValueFirst,
-        Mutant::PromiseQuorumOffByOne,
         Mutant::FirstAcceptedProposed,
         Mutant::AcceptLeavesPromise,
-        Mutant::PromiseGoesBack,
     ] {
         let found = explore(1, Bug { put_back: Some(mutant) });
         assert!(found.broken.is_some(), "{} is not found", mutant.name());

@@ -61,8 +61,7 @@ struct Group {
 
 impl Group {
     fn new() -> Self {
-        let mut client =
-            bug::client(Client::new(RetryTimes { retry_after: RETRY_AFTER, pause: PAUSE }));
+        let mut client = Client::new(RetryTimes { retry_after: RETRY_AFTER, pause: PAUSE });
         client.route(Some(id(1)));
         let results = Vec::new();
         let requests = Vec::new();

@@ -12,7 +12,7 @@ use consensus_core::{
     replica::Rejection,
 };
 
-use crate::{bug, client::command, runner::id};
+use crate::{client::command, runner::id};
 
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ impl Driver {
     pub(crate) fn new() -> Self {
         let time_limit = RetryTimes { retry_after: RETRY_AFTER, pause: PAUSE };
         Self {
-            client: bug::client(Client::new(time_limit)),
+            client: Client::new(time_limit),
             now: Time::ZERO,
             sent: Vec::new(),
             finished: BTreeMap::new(),

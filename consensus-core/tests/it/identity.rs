@@ -6,15 +6,13 @@ use consensus_core::{
     journal::{Config, Disk, Journal, JournalError, JournalId, MemoryDisk},
 };
 
-use crate::bug;
-
 fn greeting(process: u64, began: u64) -> Greeting {
     Greeting { process: Process(process), began }
 }
 
 /// Returns the record of a node whose second process has reported 50 durable batches.
 fn remembered() -> Record {
-    let mut record = bug::record(Record::default());
+    let mut record = Record::default();
     assert_eq!(record.greet(greeting(1, 0), false), Ok(()));
     record.hear(30);
     assert_eq!(record.greet(greeting(2, 31), false), Ok(()), "it was restarted");
@@ -35,7 +33,7 @@ pub(crate) fn old_disk_is_refused() {
     assert_eq!(record.clone().greet(greeting(3, 50), false), Ok(()));
     let refused = Err(Impostor::OldDisk { had: 50, has: 49 });
     assert_eq!(record.clone().greet(greeting(3, 49), false), refused);
-    let mut kept = bug::record(Record::kept(None, 50));
+    let mut kept = Record::kept(None, 50);
     assert_eq!(kept.greet(greeting(3, 49), false), refused);
     assert_eq!(kept.process(), None, "a refused node is not remembered");
 }
@@ -54,7 +52,7 @@ pub(crate) fn second_process_is_refused_while_the_first_is_live() {
 // first batch is written to it.
 #[test]
 pub(crate) fn newest_segment_has_its_length() {
-    let config = bug::journal(Config::builder()).build().expect("the defaults fit");
+    let config = Config::builder().build().expect("the defaults fit");
     let open = |disk| Journal::open(disk, JournalId(7), config.clone());
     let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
     journal.append(GroupId(1), Token(1), b"a vote").expect("the disk is sound");

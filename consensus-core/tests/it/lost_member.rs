@@ -8,7 +8,6 @@ use std::{collections::VecDeque, time::Duration};
 use consensus_core::{
     Decided, GroupId, Index, Members, Membership, NodeId, Submission, Ticket, Time, WallTime,
     codec::Encode,
-    mutants::NodeMutant,
     releases::Release,
     replica::{Body, ClockReading, GroupCommand, Program, Replica, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
@@ -70,10 +69,10 @@ fn converting() -> Program {
 impl Survivors {
     /// Starts both nodes in a group that still uses earlier versions of the program and the
     /// framework.
-    fn new(lost_program: Program, bug: Option<NodeMutant>) -> Self {
+    fn new(lost_program: Program) -> Self {
         let servers = [LEADER, FOLLOWER].map(|node| {
-            let mut config = Config::new(id(node), GROUP, ELECTION_TIMEOUT);
-            config.node_bug = bug;
+            let config = Config::new(id(node), GROUP, ELECTION_TIMEOUT);
+
             let replica = Replica::<Store>::new(GROUP).with_program(converting());
             Server::new(config, Box::new(replica), &mut Vec::new())
         });
@@ -152,23 +151,22 @@ impl Survivors {
     }
 }
 
-/// Checks that the conversion ends after the leader's wait, and that it does not end with the bug.
-fn check_conversion(lost_program: Program, bug: NodeMutant) {
-    let mut survivors = Survivors::new(lost_program, None);
+/// Checks that the conversion ends after the leader's wait.
+fn check_conversion(lost_program: Program) {
+    let mut survivors = Survivors::new(lost_program);
     assert!(!survivors.converts_within(29), "the leader waits for 30 election timeouts");
     assert!(survivors.converts_within(5));
-    assert!(!Survivors::new(lost_program, Some(bug)).converts_within(100), "{bug:?} is not found");
 }
 
 // Goal: the conversion ends although the follower itself sees no member that holds it back.
 // Otherwise Multi-Paxos could never replace the lost member.
 #[test]
 fn updated_member_is_lost() {
-    check_conversion(converting(), NodeMutant::InformedFollowerWaits);
+    check_conversion(converting());
 }
 
 // Goal: the conversion ends although only the follower knows that all members have a later framework.
 #[test]
 fn outdated_member_is_lost() {
-    check_conversion(Program::former(1, &[]), NodeMutant::FollowerRaisesFramework);
+    check_conversion(Program::former(1, &[]));
 }

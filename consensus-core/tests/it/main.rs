@@ -27,7 +27,6 @@ mod leader_discovery;
 mod levels;
 mod limits;
 mod linearizability;
-#[cfg(feature = "mutants")]
 mod lost_member;
 mod multi_paxos;
 #[cfg(feature = "mutants")]

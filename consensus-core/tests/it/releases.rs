@@ -206,7 +206,7 @@ pub(crate) fn conversion_ends_without_a_lost_member() {
         for snapshot in 0..snapshots {
             let now = consensus_core::Time::ZERO + timeout * timeouts_between * snapshot;
             let is_reached = |node| is_up || node != id(3);
-            releases.watch_absence(&replica, (here, &membership), now, timeout, is_reached);
+            releases.watch_absence((here, &membership), now, timeout, is_reached);
             releases.on_skipped_snapshot();
         }
         let duty = releases.duty(&replica, (here, &membership), |_| true);
@@ -228,7 +228,7 @@ fn conversion_does_not_wait_when_all_members_are_updated() {
     let mut releases = releases(&[(2, later), (3, later)]);
     for timeouts in [0, 100] {
         let now = consensus_core::Time::ZERO + timeout * timeouts;
-        releases.watch_absence(&replica, (here, &membership), now, timeout, |_| true);
+        releases.watch_absence((here, &membership), now, timeout, |_| true);
     }
     let duty = releases.duty(&replica, (here, &membership), |_| true);
     assert!(matches!(duty, Some(Duty::Raise(GroupCommand::Raise { to, .. })) if to.program == 2));

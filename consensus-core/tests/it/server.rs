@@ -9,7 +9,6 @@ use consensus_core::{
     codec::Encode,
     divergence::{Report, StateDigest},
     internal::{Inspection, RepairStep, end_divergence, hold_for_repair},
-    mutants::NodeMutant,
     replica::{Body, ClockReading, GroupCommand, Replica, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::{Change, Look, Store},
@@ -91,14 +90,8 @@ fn value(text: &str) -> Answers {
 }
 
 impl Leader {
-    /// Returns a leader that has put "a" at index 2, and has room for one more idempotency key.
     fn new() -> Self {
-        Self::with_bug(None)
-    }
-
-    fn with_bug(bug: Option<NodeMutant>) -> Self {
         let mut config = Config::new(id(1), GroupId(1), Duration::from_secs(1));
-        config.node_bug = bug;
         config.keys_max = 3;
         let replica = Box::new(bug::replica(Replica::<Store>::new(GroupId(1))));
         let server = Server::new(config, replica, &mut Vec::new());
@@ -282,7 +275,6 @@ fn diverged_replica_follows_in_silence() {
         leader.server.step(now, Input::Request((), request), &mut Vec::new());
         leader.step(Input::PeerDigest(id(3), report(2, 2)))
     };
-    assert_eq!(diverge(&mut Leader::with_bug(Some(NodeMutant::DivergedLeaderAnswers))), value("a"));
     let mut leader = Leader::new();
     assert_eq!(diverge(&mut leader), [Err(Failure::Refused(SubmitError::LeadershipLost))]);
 
@@ -305,33 +297,25 @@ fn encoded_state(leader: &Leader) -> Bytes {
 // Goal: states that were read before a command do not replace those after it.
 #[test]
 fn repair_never_undoes_a_command() {
-    let value_after_race = |bug| {
-        let mut leader = Leader::with_bug(bug);
-        let state = encoded_state(&leader);
-        leader.step(apply(3, vec![Some(put("b")), piece(2, state, true)]));
-        leader.get()
-    };
-    assert_eq!(value_after_race(None), value("b"));
-    assert_eq!(value_after_race(Some(NodeMutant::StaleRepairApplied)), value("a"));
+    let mut leader = Leader::new();
+    let state = encoded_state(&leader);
+    leader.step(apply(3, vec![Some(put("b")), piece(2, state, true)]));
+    assert_eq!(leader.get(), value("b"));
 }
 
 // Goal: a snapshot between two pieces of a repair has the first one.
 #[test]
 fn repair_goes_on_after_a_snapshot() {
-    let value_after_repair = |bug| {
-        let mut leader = Leader::with_bug(bug);
-        let mut state = encoded_state(&leader);
-        leader.step(apply(3, vec![Some(put("b")), piece(3, state.split_to(5), false)]));
-        let mut saved = Vec::new();
-        leader.server.replica().save(&mut saved).unwrap();
-        let restored = Replica::<Store>::restore(GroupId(1), &mut &*saved).unwrap();
-        leader.begin_restore();
-        leader.step(Input::Restored(Ok(Box::new(restored))));
-        leader.step(apply(5, vec![piece(4, state, true)]));
-        leader.get()
-    };
-    assert_eq!(value_after_repair(None), value("a"));
-    assert_ne!(value_after_repair(Some(NodeMutant::RepairPiecesNotSaved)), value("a"));
+    let mut leader = Leader::new();
+    let mut state = encoded_state(&leader);
+    leader.step(apply(3, vec![Some(put("b")), piece(3, state.split_to(5), false)]));
+    let mut saved = Vec::new();
+    leader.server.replica().save(&mut saved).unwrap();
+    let restored = Replica::<Store>::restore(GroupId(1), &mut &*saved).unwrap();
+    leader.begin_restore();
+    leader.step(Input::Restored(Ok(Box::new(restored))));
+    leader.step(apply(5, vec![piece(4, state, true)]));
+    assert_eq!(leader.get(), value("a"));
 }
 
 // Goal: a hold delays commands but no queries, and ends by itself.

@@ -8,7 +8,7 @@ use consensus_core::{
     snapshot::{Cut, Draft, Manifest, Opened, Received, SnapshotError, Store},
 };
 
-use crate::{bug, encoding, runner::id};
+use crate::{encoding, runner::id};
 
 const GROUP: GroupId = GroupId(5);
 const CHUNK_BYTES: usize = 16;
@@ -23,7 +23,7 @@ fn body(index: u64, length: usize) -> Vec<u8> {
 }
 
 fn write<D: Disk>(disk: D, index: u64, length: usize) -> Result<Manifest, SnapshotError> {
-    let mut draft = bug::draft(Draft::begin(disk, GROUP, cut(index), CHUNK_BYTES)?);
+    let mut draft = Draft::begin(disk, GROUP, cut(index), CHUNK_BYTES)?;
     // `finish` returns the disk's error again.
     draft.write_all(&body(index, length)).ok();
     draft.finish(WallTime(9))
@@ -31,7 +31,7 @@ fn write<D: Disk>(disk: D, index: u64, length: usize) -> Result<Manifest, Snapsh
 
 fn open<D: Disk>(disk: D) -> (Store<D>, Opened) {
     let (store, opened) = Store::open(disk, GROUP).expect("memory does not fail");
-    (bug::store(store), opened)
+    (store, opened)
 }
 
 fn read<D: Disk>(store: &mut Store<D>, manifest: &Manifest) -> std::io::Result<Vec<u8>> {

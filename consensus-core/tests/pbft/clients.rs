@@ -181,7 +181,7 @@ fn reply_to(request: &Request, answer: &'static str) -> Reply {
 #[test]
 pub(crate) fn reply_needs_a_correct_replica() {
     let client = RemoteClient::new(signer(CLIENT), 1);
-    let mut client = crate::bug::current().into_iter().fold(client, RemoteClient::with_mutant);
+    let mut client = client;
     client.push(Attempted {
         attempt: Attempt(8),
         request: consensus_core::client::Request::Propose(command("a")),

@@ -99,14 +99,6 @@ pub(crate) fn config_in(number: u64, verifier: Verifier) -> Config {
     configure(number, members, ByzantineConfig::new::<Texts>(Signer::new(key(number), verifier)))
 }
 
-/// Returns the usual configuration, with any known bug.
-pub(crate) fn config_with_bug(number: u64, bug: Option<Bug>) -> Config {
-    let members = (1..=4).map(id).collect();
-    let mut config = log_config(number, members, ByzantineConfig::new::<Texts>(signer(number)));
-    config.bug = bug;
-    Config::new(&config).expect("it is valid")
-}
-
 fn configure(number: u64, members: Members, byzantine: ByzantineConfig) -> Config {
     Config::new(&log_config(number, members, byzantine)).expect("it is valid")
 }

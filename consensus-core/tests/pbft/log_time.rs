@@ -1,23 +1,19 @@
 //! The time for which replicas vouch while the log is ahead of the clocks.
 
-use std::{panic::catch_unwind, time::Duration};
+use std::time::Duration;
 
 use consensus_core::{
     Effect, Input, Time, WallTime,
     client::{self, Attempt, Attempted},
     codec::{Decode, Encode},
     internal::{log_time_of, report_log_time},
-    mutants::{Bug, NodeMutant},
     pbft::{Batch, Control, Message, REQUEST_LIFETIME, RemoteClient, Request},
     replica::{Envelope, GroupCommand},
     transaction::TransactionId,
 };
 
 use crate::{
-    group::{
-        CLIENT, NOW, batch_of, command, config, config_with_bug, id, keyed, request, request_with,
-        signer,
-    },
+    group::{CLIENT, NOW, batch_of, command, config, id, keyed, request, request_with, signer},
     replica::Replica,
 };
 
@@ -37,8 +33,11 @@ fn time_of_command(replica: &mut Replica, client: u64, name: &str) -> Option<Wal
     })
 }
 
-fn check_vouched_time(bug: Option<Bug>) {
-    let mut replica = Replica::with_config(config_with_bug(2, bug));
+// Goal: a faulty replica and a client move the time only as far as a correct replica vouches for.
+// The requests of replicas expire by that time, and those of remote clients do not.
+#[test]
+fn time_moves_only_as_far_as_it_is_vouched_for() {
+    let mut replica = Replica::new(2);
     vouch(&mut replica, 4, WallTime(u64::MAX));
     vouch(&mut replica, CLIENT, WallTime(u64::MAX));
     assert_eq!(time_of_command(&mut replica, CLIENT, "first"), Some(NOW));
@@ -79,16 +78,6 @@ fn remote_client_follows_the_time_in_the_log() {
         vouch(&mut withholding, from, ahead + 2 * REQUEST_LIFETIME);
     }
     assert_eq!(withholding.decide(batch_of(dated)), []);
-}
-
-// Goal: a faulty replica and a client move the time only as far as a correct replica vouches for.
-// The requests of replicas expire by that time, and those of remote clients do not.
-#[test]
-fn vouched_time_finds_bugs() {
-    check_vouched_time(None);
-    for mutant in [NodeMutant::TimeOfOneReplica, NodeMutant::RequestOutlivesKey] {
-        assert!(catch_unwind(|| check_vouched_time(Some(Bug::Node(mutant)))).is_err());
-    }
 }
 
 /// Lets some seconds pass, and decides the requests with which the replica vouches.

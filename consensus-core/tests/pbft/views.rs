@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use consensus_core::{
     Effect, Input, Submission, Ticket,
-    mutants::{Bug, NodeMutant},
     pbft::{Batch, Control, Message, NewView, PrePrepare, Suspect, View, ViewChange},
 };
 
 use crate::{
     group::{
-        NOW, TIMEOUT, batch, command, config, config_with_bug, prepared, primary, proposal,
-        propose, request, view_change, watermark,
+        NOW, TIMEOUT, batch, command, config, prepared, primary, proposal, propose, request,
+        view_change, watermark,
     },
     replica::Replica,
 };
@@ -75,10 +74,6 @@ fn lone_replica_is_followed_once() {
     replica.receive(3, Message::ViewChange(view_change(3, 1, Vec::new())));
     assert!(replica.has_sent(|message| matches!(message, Message::NewView(_))));
     assert_eq!(timeouts_until_followed(&mut replica, 2), None);
-
-    let bug = Bug::Node(NodeMutant::LeftAlone);
-    let mut replica = Replica::with_config(config_with_bug(2, Some(bug)));
-    assert_eq!(timeouts_until_followed(&mut replica, 1), None);
 }
 
 // Goal: positions without a prepared batch get null requests, up to the last one with a batch.

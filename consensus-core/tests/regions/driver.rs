@@ -10,14 +10,14 @@ use consensus_core::{
     GroupId, Members, Membership, NodeId, Time,
     internal::{check_map, check_round},
     regions::{
-        Action, Command, Driver, HostedFamily, Led, Limits, Move, Mutant, NodeRecord, Reason,
-        RegionKeys, RegionMap, Report, Reports, Size,
+        Action, Command, Driver, HostedFamily, Led, Limits, Move, NodeRecord, Reason, RegionKeys,
+        RegionMap, Report, Reports, Size,
     },
     replica::Versions,
     sim::Random,
 };
 
-use crate::{id, pins};
+use crate::id;
 
 const MIB: u64 = 1 << 20;
 const LIMITS: Limits = Limits { dead_after: Duration::from_secs(20), ..Limits::USUAL };
@@ -56,11 +56,11 @@ pub(crate) fn register(node: NodeId, zone: u64) -> Command {
 
 impl Model {
     /// Founds a node in each of `zones`.
-    fn new(zones: impl IntoIterator<Item = u64>, regions: usize, bug: Option<Mutant>) -> Self {
+    fn new(zones: impl IntoIterator<Item = u64>, regions: usize) -> Self {
         let mut model = Self {
             now: Time::ZERO,
             driver: Driver::new(LIMITS),
-            map: bug.into_iter().fold(RegionMap::default(), RegionMap::with_mutant),
+            map: RegionMap::default(),
             nodes: BTreeMap::new(),
             down: BTreeSet::new(),
             bytes: BTreeMap::new(),
@@ -225,7 +225,7 @@ impl Model {
 #[test]
 fn soak_fifty_nodes_share_ten_thousand_regions() {
     // Goal: a new node gets little more than its share, and a dead one is made up for.
-    let mut model = Model::new((1..50).map(|number| number % 5), 10_000, None);
+    let mut model = Model::new((1..50).map(|number| number % 5), 10_000);
     let mut random = Random::new(1, 0);
     for bytes in model.bytes.values_mut() {
         *bytes = 8 * MIB + random.below(24 * MIB);
@@ -248,7 +248,7 @@ fn soak_fifty_nodes_share_ten_thousand_regions() {
 fn three_nodes_grow_to_nine() {
     // Goal: bytes and leaders become even, with and without zones. No new node is flooded.
     for zones in [3, 9] {
-        let mut model = Model::new(0..3, 64, None);
+        let mut model = Model::new(0..3, 64);
         for number in 3..9 {
             model.add(number % zones);
         }
@@ -262,77 +262,62 @@ fn three_nodes_grow_to_nine() {
 fn the_driver_comes_to_rest() {
     // Goal: one small region among empty ones does not move back and forth, and neither do regions
     // of random sizes in random zones.
-    pins(Mutant::NoMargin, |bug| {
-        for seed in 0..200 {
-            let mut random = Random::new(seed, 0);
-            let mut model =
-                Model::new((0..3).map(|_| random.below(4)), 1 + seed as usize % 20, bug);
-            for bytes in model.bytes.values_mut() {
-                *bytes = random.below(seed * MIB);
-            }
-            *model.bytes.values_mut().next().unwrap() += 2 * MIB;
-            for _ in 0..=seed % 5 {
-                model.add(random.below(4));
-            }
-            model.settle();
+    for seed in 0..200 {
+        let mut random = Random::new(seed, 0);
+        let mut model = Model::new((0..3).map(|_| random.below(4)), 1 + seed as usize % 20);
+        for bytes in model.bytes.values_mut() {
+            *bytes = random.below(seed * MIB);
         }
-    });
+        *model.bytes.values_mut().next().unwrap() += 2 * MIB;
+        for _ in 0..=seed % 5 {
+            model.add(random.below(4));
+        }
+        model.settle();
+    }
 }
 
 #[test]
 fn balancing_keeps_the_zones() {
     // Goal: the single nodes of two zones keep all regions, although the third zone has room.
-    pins(Mutant::ZonesIgnored, |bug| {
-        let mut model = Model::new(0..3, 30, bug);
-        let new = [model.add(2), model.add(2)];
-        for _ in 0..60 {
-            model.step();
-            assert_eq!(model.fewest_zones(), 3);
-        }
-        assert!(new.iter().all(|node| model.bytes_on(*node) >= 9 * MIB));
-    });
+    let mut model = Model::new(0..3, 30);
+    let new = [model.add(2), model.add(2)];
+    for _ in 0..60 {
+        model.step();
+        assert_eq!(model.fewest_zones(), 3);
+    }
+    assert!(new.iter().all(|node| model.bytes_on(*node) >= 9 * MIB));
 }
 
 #[test]
 fn a_full_node_gets_nothing() {
     // Goal: neither balancing nor a repair goes beyond the capacity.
-    pins(Mutant::CapacityIgnored, |bug| {
-        let mut model = Model::new(0..3, 30, bug);
-        let small = model.add(3);
-        model.nodes.get_mut(&small).unwrap().capacity = 5 * MIB;
-        model.settle();
-        model.down.insert(id(1));
-        model.settle();
-        assert_eq!(model.bytes_on(small), 5 * MIB);
-    });
+    let mut model = Model::new(0..3, 30);
+    let small = model.add(3);
+    model.nodes.get_mut(&small).unwrap().capacity = 5 * MIB;
+    model.settle();
+    model.down.insert(id(1));
+    model.settle();
+    assert_eq!(model.bytes_on(small), 5 * MIB);
 }
 
 #[test]
 fn an_outdated_plan_is_ignored() {
     // Goal: two drivers each remove the fourth replica, and choose different ones. Three stay.
-    pins(Mutant::OldPlanAccepted, |bug| {
-        let mut model = Model::new(0..3, 1, bug);
-        let group = GroupId::named("f.0");
-        let to = Some(model.add(3));
-        model.execute(Command::Pause(true));
-        for (generation, from, to) in
-            [(1, None, to), (3, Some(id(1)), None), (3, Some(id(2)), None)]
-        {
-            model.execute(Command::Move(
-                group,
-                generation,
-                Move { from, to, reason: Reason::Repair },
-            ));
-            model.step();
-        }
-        assert_eq!(model.map.regions[&group].replicas.len(), 3);
-    });
+    let mut model = Model::new(0..3, 1);
+    let group = GroupId::named("f.0");
+    let to = Some(model.add(3));
+    model.execute(Command::Pause(true));
+    for (generation, from, to) in [(1, None, to), (3, Some(id(1)), None), (3, Some(id(2)), None)] {
+        model.execute(Command::Move(group, generation, Move { from, to, reason: Reason::Repair }));
+        model.step();
+    }
+    assert_eq!(model.map.regions[&group].replicas.len(), 3);
 }
 
 #[test]
 fn a_drain_goes_first_and_ends_although_zones_suffer() {
     // Goal: the only node of a zone is drained while another node joins.
-    let mut model = Model::new([0, 1, 2, 2], 40, None);
+    let mut model = Model::new([0, 1, 2, 2], 40);
     model.execute(Command::Drain(id(1), true));
     model.add(2);
     model.settle();
@@ -346,7 +331,7 @@ fn a_drain_goes_first_and_ends_although_zones_suffer() {
 #[test]
 fn a_rolling_update_moves_nothing() {
     // Goal: nodes are down for less than `dead_after`, and come back with another release.
-    let mut model = Model::new(0..5, 40, None);
+    let mut model = Model::new(0..5, 40);
     model.nodes.get_mut(&id(1)).unwrap().release = 1;
     for node in [2, 3, 4].map(id) {
         model.down.insert(node);
@@ -363,7 +348,7 @@ fn a_rolling_update_moves_nothing() {
 #[test]
 fn copies_keep_to_their_rate() {
     // Goal: regions of 128 MiB reach a node once in four seconds. A move to a lost node is undone.
-    let mut model = Model::new(0..3, 40, None);
+    let mut model = Model::new(0..3, 40);
     for bytes in model.bytes.values_mut() {
         *bytes = 128 * MIB;
     }
@@ -382,7 +367,7 @@ fn copies_keep_to_their_rate() {
 #[test]
 fn other_groups_get_even_leaders_unless_they_have_priorities() {
     // Goal: one of five nodes leads 15 groups that are no regions.
-    let mut model = Model::new(0..5, 0, None);
+    let mut model = Model::new(0..5, 0);
     model.leaders = (0..15).map(|group| (GroupId(group), id(1))).collect();
     model.nodes.get_mut(&id(2)).unwrap().prioritized = vec![GroupId(14)];
     model.settle();
@@ -393,7 +378,7 @@ fn other_groups_get_even_leaders_unless_they_have_priorities() {
 #[test]
 fn a_node_without_the_family_is_made_up_for() {
     // Goal: a node runs a program that lacks the family. After `dead_after` it has no replicas.
-    let mut model = Model::new(0..5, 20, None);
+    let mut model = Model::new(0..5, 20);
     model.nodes.get_mut(&id(1)).unwrap().families = Default::default();
     for _ in 0..15 {
         model.step();
@@ -406,23 +391,21 @@ fn a_node_without_the_family_is_made_up_for() {
 #[test]
 fn a_busy_region_splits_and_merges_only_when_it_stays_quiet() {
     // Goal: neither a short peak nor a short dip changes the regions. An emptied region is deleted.
-    pins(Mutant::MergedAtOnce, |bug| {
-        let mut model = Model::new(0..3, 1, bug);
-        for (calls, seconds, hand_overs) in [
-            (15_000, 20, 0),
-            (0, 5, 0),
-            (15_000, 100, 1),
-            (0, 500, 1),
-            (5_000, 5, 1),
-            (0, 500, 1),
-            (0, 200, 2),
-        ] {
-            model.calls = calls;
-            for _ in 0..seconds {
-                model.step();
-            }
-            assert_eq!(model.map.last_id, hand_overs);
+    let mut model = Model::new(0..3, 1);
+    for (calls, seconds, hand_overs) in [
+        (15_000, 20, 0),
+        (0, 5, 0),
+        (15_000, 100, 1),
+        (0, 500, 1),
+        (5_000, 5, 1),
+        (0, 500, 1),
+        (0, 200, 2),
+    ] {
+        model.calls = calls;
+        for _ in 0..seconds {
+            model.step();
         }
-        assert_eq!((model.map.regions.len(), model.map.deleted.len()), (1, 1));
-    });
+        assert_eq!(model.map.last_id, hand_overs);
+    }
+    assert_eq!((model.map.regions.len(), model.map.deleted.len()), (1, 1));
 }

@@ -6,9 +6,8 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Time, WallTime,
     codec::Encode,
-    internal::{check_hand_over, set_node_bug},
+    internal::check_hand_over,
     msgpack::read_value,
-    mutants::NodeMutant,
     replica::{Body, Envelope, GroupCommand, Rejection, Reply, RequestId, SessionId, Versions},
     spans::{
         Action, HandOver, Layout, Mutant, Next, Ownership, Phase, Plan, Progress, Span, Step,
@@ -20,7 +19,6 @@ use consensus_core::{
 use crate::{
     invariants::Groups,
     list::{Change::Add, STATE, command, query, states, with_bug},
-    pins,
 };
 
 /// The root keeps the key `a`. The key `c` moves to the other group with a split, and back.
@@ -279,110 +277,98 @@ fn every_order_of_a_hand_over_is_safe() {
 #[test]
 fn a_late_attempt_has_no_effect_when_its_key_returns() {
     // Goal: a command is sent to the new owner after `Moved`. Its first attempt arrives after a merge.
-    pins(Mutant::MovedNotStored, |bug| {
-        let mut pair = Pair::new(bug);
-        pair.finish();
-        let attempt = pair.request(command("c", Add(1)));
-        assert_eq!(pair.commit(0, attempt.clone()), Err(Rejection::Moved));
-        pair.apply(1, command("c", Add(1))).unwrap();
-        pair.finish();
-        assert_eq!(pair.commit(0, attempt), Err(Rejection::Moved));
-    });
+    let mut pair = Pair::new(None);
+    pair.finish();
+    let attempt = pair.request(command("c", Add(1)));
+    assert_eq!(pair.commit(0, attempt.clone()), Err(Rejection::Moved));
+    pair.apply(1, command("c", Add(1))).unwrap();
+    pair.finish();
+    assert_eq!(pair.commit(0, attempt), Err(Rejection::Moved));
 }
 
 #[test]
 fn time_goes_on_in_a_target_whose_clock_is_behind() {
     // Goal: a command in the target sees no earlier time than the last one in the source.
-    pins(Mutant::TimeNotRaised, |bug| {
-        let mut pair = Pair::new(bug);
-        pair.clocks = [5_000, 0];
-        pair.apply(0, command("c", Add(1))).unwrap();
-        pair.finish();
-        pair.apply(1, command("c", Add(2))).unwrap();
-        assert_eq!(pair.groups.get(NAMES[1]).now(), WallTime(5_000));
-    });
+    let mut pair = Pair::new(None);
+    pair.clocks = [5_000, 0];
+    pair.apply(0, command("c", Add(1))).unwrap();
+    pair.finish();
+    pair.apply(1, command("c", Add(2))).unwrap();
+    assert_eq!(pair.groups.get(NAMES[1]).now(), WallTime(5_000));
 }
 
 #[test]
 fn regions_with_different_times_stay_apart() {
     // Goal: whichever region is ahead, the other one's time does not jump. They merge once it has
     // caught up.
-    pins(Mutant::TimesNotCompared, |bug| {
-        for ahead in [0, 1] {
-            let mut pair = Pair::new(bug);
-            pair.finish();
-            pair.clocks[ahead] = 3_600_000;
-            let end = pair.run_to(|_| false);
-            assert!(matches!(end, Next::Ended(Err(reason)) if reason.contains("times")));
-            assert_eq!(pair.groups.get(NAMES[1 - ahead]).now(), WallTime(0));
-            pair.clocks = [3_600_000; 2];
-            (pair.plan, pair.process) = plan(3, 1);
-            pair.finish();
-        }
-    });
+    for ahead in [0, 1] {
+        let mut pair = Pair::new(None);
+        pair.finish();
+        pair.clocks[ahead] = 3_600_000;
+        let end = pair.run_to(|_| false);
+        assert!(matches!(end, Next::Ended(Err(reason)) if reason.contains("times")));
+        assert_eq!(pair.groups.get(NAMES[1 - ahead]).now(), WallTime(0));
+        pair.clocks = [3_600_000; 2];
+        (pair.plan, pair.process) = plan(3, 1);
+        pair.finish();
+    }
 }
 
 #[test]
 fn an_emptied_group_keeps_its_decisions() {
     // Goal: the driver must not delete it while a participant may still ask.
-    pins(Mutant::FinishedTooEarly, |bug| {
-        let mut pair = Pair::new(bug);
-        let id = TransactionId(1);
-        let participants = vec![Participant::Group(GroupId(7))];
-        pair.finish();
-        pair.transact(
-            1,
-            TransactionCommand::Commit {
-                id,
-                expires: WallTime(9),
-                waits: true,
-                key: None,
-                calls: Vec::new(),
-                participants,
-                replies: Bytes::new(),
-            },
-        );
-        pair.finish();
-        assert!(!pair.groups.get(NAMES[1]).size(&[]).unwrap().is_finished);
-        pair.transact(1, TransactionCommand::Forget { ids: vec![id] });
-        assert!(pair.groups.get(NAMES[1]).size(&[]).unwrap().is_finished);
-    });
+    let mut pair = Pair::new(None);
+    let id = TransactionId(1);
+    let participants = vec![Participant::Group(GroupId(7))];
+    pair.finish();
+    pair.transact(
+        1,
+        TransactionCommand::Commit {
+            id,
+            expires: WallTime(9),
+            waits: true,
+            key: None,
+            calls: Vec::new(),
+            participants,
+            replies: Bytes::new(),
+        },
+    );
+    pair.finish();
+    assert!(!pair.groups.get(NAMES[1]).size(&[]).unwrap().is_finished);
+    pair.transact(1, TransactionCommand::Forget { ids: vec![id] });
+    assert!(pair.groups.get(NAMES[1]).size(&[]).unwrap().is_finished);
 }
 
 #[test]
 fn only_a_commit_in_order_waits_for_frozen_keys() {
     // Goal: any other commit fails at once, so that its transaction releases its locks elsewhere.
-    pins(Mutant::EarlyHomeAwaitsHandOver, |bug| {
-        let mut pair = Pair::new(bug);
-        pair.run_to(|action| *action == Action::Freeze);
-        for (waits, rejection) in [(true, Rejection::Locked), (false, Rejection::Moved)] {
-            let commit = TransactionCommand::Commit {
-                id: TransactionId(1),
-                expires: WallTime(9),
-                waits,
-                key: None,
-                calls: vec![Call::Command(command("c", Add(1)))],
-                participants: Vec::new(),
-                replies: Bytes::new(),
-            };
-            assert_eq!(pair.apply(0, commit.to_request()), Err(rejection));
-        }
-    });
+    let mut pair = Pair::new(None);
+    pair.run_to(|action| *action == Action::Freeze);
+    for (waits, rejection) in [(true, Rejection::Locked), (false, Rejection::Moved)] {
+        let commit = TransactionCommand::Commit {
+            id: TransactionId(1),
+            expires: WallTime(9),
+            waits,
+            key: None,
+            calls: vec![Call::Command(command("c", Add(1)))],
+            participants: Vec::new(),
+            replies: Bytes::new(),
+        };
+        assert_eq!(pair.apply(0, commit.to_request()), Err(rejection));
+    }
 }
 
 #[test]
 fn versions_stay_equal() {
     // Goal: a raise has no effect during a hand-over, and groups of different versions do not merge.
-    pins(Mutant::RaisedDuringCopy, |bug| {
-        let mut pair = Pair::new(bug);
-        pair.run_to(|action| *action == Action::Freeze);
-        pair.apply(0, raise(2)).unwrap();
-        pair.finish();
-        pair.apply(0, raise(2)).unwrap();
-        assert!(
-            matches!(pair.run_to(|_| false), Next::Ended(Err(reason)) if reason.contains("versions"))
-        );
-    });
+    let mut pair = Pair::new(None);
+    pair.run_to(|action| *action == Action::Freeze);
+    pair.apply(0, raise(2)).unwrap();
+    pair.finish();
+    pair.apply(0, raise(2)).unwrap();
+    assert!(
+        matches!(pair.run_to(|_| false), Next::Ended(Err(reason)) if reason.contains("versions"))
+    );
 }
 
 #[test]
@@ -447,38 +433,33 @@ fn disks_of_any_two_moments_have_a_key_once_or_report_its_loss() {
 fn settled_copy_commits_only_its_keys() {
     // Goal: `recover` gets the root from before a split, with a prepared call for a key that has
     // moved since. The commit must not create that key in the root again.
-    pins(NodeMutant::BranchOutlivesItsKeys, |bug| {
-        let id = TransactionId(1);
-        let calls = ["a", "c"].map(|key| Call::Command(command(key, Add(1)))).into();
-        let home = GroupId(7);
-        let prepare = TransactionCommand::Prepare {
-            reports_time: false,
-            id,
-            home,
-            expires: WallTime(9),
-            waits: true,
-            calls,
-        };
-        let commit = TransactionCommand::Finish { id, decision: Decision::Commit };
-        let mut early = Pair::new(None);
-        early.transact(0, prepare);
-        let mut late = early.clone();
-        late.transact(0, commit.clone());
-        late.finish();
+    let id = TransactionId(1);
+    let calls = ["a", "c"].map(|key| Call::Command(command(key, Add(1)))).into();
+    let home = GroupId(7);
+    let prepare = TransactionCommand::Prepare {
+        reports_time: false,
+        id,
+        home,
+        expires: WallTime(9),
+        waits: true,
+        calls,
+    };
+    let commit = TransactionCommand::Finish { id, decision: Decision::Commit };
+    let mut early = Pair::new(None);
+    early.transact(0, prepare);
+    let mut late = early.clone();
+    late.transact(0, commit.clone());
+    late.finish();
 
-        let split_off = late.groups.get(NAMES[1]).ownership().cloned();
-        let (settlements, _) =
-            settle(Layout::Range, &[Some(Ownership::of_root(Layout::Range)), split_off]);
-        let root = early.groups.get(NAMES[0]);
-        if let Some(bug) = bug {
-            set_node_bug(root, bug);
-        }
-        root.settle(&settlements[0]);
-        early.transact(0, commit);
+    let split_off = late.groups.get(NAMES[1]).ownership().cloned();
+    let (settlements, _) =
+        settle(Layout::Range, &[Some(Ownership::of_root(Layout::Range)), split_off]);
+    let root = early.groups.get(NAMES[0]);
+    root.settle(&settlements[0]);
+    early.transact(0, commit);
 
-        let root = early.groups.get(NAMES[0]);
-        assert_eq!(Vec::from_iter(states(root).keys()), ["a"]);
-        assert_eq!(states(root)["a"].numbers, [0, 1]);
-        assert!(!root.has_locks());
-    });
+    let root = early.groups.get(NAMES[0]);
+    assert_eq!(Vec::from_iter(states(root).keys()), ["a"]);
+    assert_eq!(states(root)["a"].numbers, [0, 1]);
+    assert!(!root.has_locks());
 }

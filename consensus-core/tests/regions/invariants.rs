@@ -132,8 +132,7 @@ impl Groups {
             }
         }
         assert_eq!(is_owned.only(), Some(&true), "each position is owned, or staged and released");
-        let (_, gaps) =
-            self.bug.map_or_else(|| settle(self.layout, &all), |bug| bug.settle(self.layout, &all));
+        let (_, gaps) = settle(self.layout, &all);
         assert_eq!(gaps, [], "a backup has each position");
     }
 

@@ -19,9 +19,3 @@ use consensus_core::NodeId;
 fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
-
-/// Checks that a scenario passes, and fails with the bug.
-fn pins<M: Copy + std::fmt::Debug + std::panic::RefUnwindSafe>(bug: M, scenario: fn(Option<M>)) {
-    scenario(None);
-    assert!(std::panic::catch_unwind(|| scenario(Some(bug))).is_err(), "{bug:?} is not found");
-}

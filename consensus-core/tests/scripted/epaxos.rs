@@ -8,7 +8,6 @@ use consensus_core::{
     Input, LogProtocol, StoredLog, Token, WallTime,
     codec::Encode,
     epaxos::{Control, EPaxos},
-    mutants::{Bug, NodeMutant},
     replica::{Body, Envelope, marked},
     sim::{Sites, StoreFamily, StoreWorkload},
 };
@@ -91,8 +90,8 @@ fn disks_share_their_commits() {
 
 /// Proposes commands on random nodes, and delivers some of the messages. Returns the cluster
 /// and the commands.
-fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (ListCluster<EPaxos>, Vec<String>) {
-    let mut cluster = ListCluster::start(&nodes.to_string(), bug);
+fn interrupted_run(nodes: u64, seed: u64) -> (ListCluster<EPaxos>, Vec<String>) {
+    let mut cluster = ListCluster::start(&nodes.to_string(), None);
     cluster.execute("run 100");
     let mut state = seed;
     let mut draw = |below: u64| {
@@ -120,10 +119,10 @@ fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (ListCluster<EPax
 }
 
 /// Checks that the disks of each majority yield what any node has applied, in that order.
-fn check_majorities(bug: Option<Bug>) {
+fn check_majorities() {
     for (nodes, seed) in [3, 5].into_iter().flat_map(|nodes| (0..60).map(move |seed| (nodes, seed)))
     {
-        let (cluster, commands) = interrupted_run(nodes, seed, bug);
+        let (cluster, commands) = interrupted_run(nodes, seed);
         for first in 0..nodes {
             let majority = (first..=first + nodes / 2).map(|place| 1 + place % nodes);
             let (blank, written): (Vec<_>, Vec<_>) =
@@ -135,7 +134,7 @@ fn check_majorities(bug: Option<Bug>) {
                 &blank,
             );
             StoredLog::combine(&mut Vec::from_iter(&mut logs));
-            assert!(logs.iter().all(|log| log.unusable == 0) || bug.is_some(), "seed {seed}");
+            assert!(logs.iter().all(|log| log.unusable == 0), "seed {seed}");
 
             let entries = logs.first().map(|log| log.entries.clone()).unwrap_or_default();
             let text_of = |entry| commands.iter().find(|text| EPaxos::entry(text) == entry);
@@ -158,13 +157,7 @@ fn check_majorities(bug: Option<Bug>) {
 // Method: runs that end while instances are open.
 #[test]
 fn majority_has_every_applied_command() {
-    check_majorities(None);
-}
-
-#[test]
-#[should_panic(expected = "loses some of")]
-fn majority_loses_a_commit_without_recovery() {
-    check_majorities(Some(Bug::Node(NodeMutant::OpenInstancesDropped)));
+    check_majorities();
 }
 
 // Goal: `recover` gets the commands of both epochs from a node that has switched without a snapshot,

@@ -4,17 +4,16 @@ use std::hash::DefaultHasher;
 
 use consensus_core::{
     Effect, Effects, Index, Input, LogProtocol, Process, Time, Token,
-    mutants::{Bug, NodeMutant},
     sim::StoreWorkload,
     snapshot::Cut,
-    zab::{Message, Mutant, Notification, Standing, Zab},
+    zab::{Message, Notification, Standing, Zab},
 };
 use test_each_file::test_each_path;
 
 use crate::{
     host::{self, ListHost, ListProtocol},
     random,
-    runner::{self, Ending},
+    runner::{self},
 };
 
 impl ListProtocol for Zab {
@@ -31,11 +30,6 @@ test_each_path! {
 #[test]
 fn scripts_find_bugs() {
     host::find_bugs::<Zab>("zab");
-    let bug = Bug::Node(NodeMutant::SnapshotRestarted);
-    assert_eq!(runner::run_with_bug::<ListHost<Zab>>("zab", bug.pinned_by(), bug), Ending::Panic);
-    // That script is for the follower's half of the rule, and this one is for the leader's.
-    let ending = runner::run_with_bug::<ListHost<Zab>>("zab", "snapshot_under_way.txt", bug);
-    assert_eq!(ending, Ending::OtherTrace);
 }
 
 // Goal: the invariants hold, and histories are linearizable.
@@ -53,8 +47,8 @@ fn damaged_messages_cause_no_panic() {
 // Goal: a history beyond 2^32 entries wins against a shorter one (ZAB-P11).
 #[test]
 fn counters_do_not_wrap() {
-    let vote = |index, bug| {
-        let config = host::config(1, 3, bug);
+    let vote = |index| {
+        let config = host::config(1, 3, None);
         let mut out = Effects::default();
         let cut = Cut { index: Index(index), term: 1, membership: config.membership.clone() };
         let records = Vec::from_iter((1..).map(Token).zip(Zab::first_records(&cut)));
@@ -69,6 +63,5 @@ fn counters_do_not_wrap() {
         };
         vote
     };
-    let wins = |bug| vote(1 << 32, bug) > vote((1 << 32) - 1, bug);
-    assert!(wins(None) && !wins(Some(Bug::Zab(Mutant::CounterWraps))));
+    assert!(vote(1 << 32) > vote((1 << 32) - 1));
 }

@@ -184,7 +184,7 @@ impl Collector<'_> {
         let folder = generation.name.clone();
         let hashes = point.bases.values().flatten().chain(&point.logs);
         generation.state.borrow_mut().needed.extend(hashes.map(|hash| data_path(&folder, hash)));
-        if Instant::now() < self.next_audit_at || ArchiveBug::LossUnnoticed.is_back() {
+        if Instant::now() < self.next_audit_at {
             return Ok(());
         }
         let mut needed = generation.state.borrow().needed.clone();

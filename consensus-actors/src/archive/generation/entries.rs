@@ -7,10 +7,7 @@ use consensus_core::GroupId;
 use super::{Collector, Setback, State, next_part, unexpected_answer};
 use crate::{
     archive::points::Summary,
-    base::{
-        error::{Code, Error},
-        known_bugs::ArchiveBug,
-    },
+    base::error::{Code, Error},
     group::spool::Entries,
     node::{
         backup::{
@@ -57,9 +54,7 @@ impl State {
         // A replica may have supplied a base before its divergence was noticed.
         self.give_up(&|name, track| {
             let source = survey.processes.get(&track.source);
-            let has_diverged =
-                source.is_some_and(|source| source.diverged.contains(&GroupId::named(name)));
-            has_diverged && !ArchiveBug::DivergedBaseKept.is_back()
+            source.is_some_and(|source| source.diverged.contains(&GroupId::named(name)))
         });
         self.summary.on_survey(&survey);
         self.incremental = survey.incremental;
@@ -92,7 +87,7 @@ impl Summary {
             let message = "the called node reaches no majority of the cluster; see `doctor`";
             return Err(Error::new(Code::NoMajority, message).into());
         }
-        if self.processes.is_empty() || ArchiveBug::ForkIgnored.is_back() {
+        if self.processes.is_empty() {
             return Ok(());
         }
         Err(Setback::Final("all nodes have restarted".to_owned()))

@@ -23,10 +23,7 @@ use super::{
     points::{PointName, Resolved, Summary, Track},
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::ArchiveBug,
-    },
+    base::error::{Code, Error, Result},
     node::{
         backup::follow::{Request, Wanted},
         seed::format::Part,
@@ -142,7 +139,7 @@ impl<'a> Generation<'a> {
             |build: &String| summary.processes.values().any(|process| process.build == *build);
         let has_new_program =
             summary.builds.is_empty() || !summary.base_builds.iter().all(is_running);
-        if has_new_program && !ArchiveBug::UpdateKeepsGeneration.is_back() {
+        if has_new_program {
             Some("the program has changed")
         } else if summary.log_bytes > summary.base_bytes.max(LOG_BYTES_MAX) {
             Some("a restore would have to apply too many entries")

@@ -1,12 +1,8 @@
 //! What sagas and transactions share when a PostgreSQL database takes part in them.
 
-mod mutant;
-
 use std::{error::Error as StdError, fmt::Write, time::Duration};
 
 use tokio_postgres::{Client, SimpleQueryMessage, Transaction, error::SqlState};
-
-pub use self::mutant::StandbyMutant;
 
 /// The advisory lock for creating tables. It makes programs that create them at the same time wait
 /// for each other, because `IF NOT EXISTS` alone does not. The number is arbitrary, but must not

@@ -31,7 +31,7 @@ mod tests {
     #[test]
     fn mutants_need_their_feature() {
         let plan = consensus_core::sim::Plan::builder();
-        let error = add_bug(plan, "votes-twice", Simulated::Saga).unwrap_err();
+        let error = add_bug(plan, "votes-twice", Simulated::Paxos).unwrap_err();
         assert_eq!(error.code(), consensus_actors::Code::Config);
         assert!(error.message().contains("--features mutants --bin consensus"), "{error}");
     }

@@ -1,5 +1,4 @@
-//! The protocols that `sim` can simulate: those that replicate groups, those for decisions,
-//! transactions and sagas.
+//! The protocols that `sim` can simulate: those that replicate groups, and those for decisions.
 
 use std::sync::LazyLock;
 
@@ -7,10 +6,7 @@ use clap::{ValueEnum, builder::PossibleValue};
 use consensus_actors::{__private::tools, Protocol, Result};
 use consensus_core::{
     Capability, fast_paxos, paxos,
-    sim::{
-        DECISION_FAULTS, Faults, Plan, Report, SAGA_FAULTS, Shrunk, Store, StoreFamily,
-        StoreWorkload, TRANSACTION_FAULTS,
-    },
+    sim::{DECISION_FAULTS, Faults, Plan, Report, Shrunk, Store, StoreFamily, StoreWorkload},
 };
 
 /// A protocol that can be simulated.
@@ -24,20 +20,10 @@ pub(super) enum Simulated {
     FastPaxos,
     /// Eventual consistency.
     Eventual,
-    /// Sagas.
-    Saga,
-    /// Transactions across groups.
-    Transaction,
 }
 
 static ALL: LazyLock<Vec<Simulated>> = LazyLock::new(|| {
-    let others = [
-        Simulated::Eventual,
-        Simulated::Paxos,
-        Simulated::FastPaxos,
-        Simulated::Saga,
-        Simulated::Transaction,
-    ];
+    let others = [Simulated::Eventual, Simulated::Paxos, Simulated::FastPaxos];
     let logs =
         Protocol::SUPPORTED.iter().copied().filter(|protocol| *protocol != Protocol::Eventual);
     logs.map(Simulated::Log).chain(others).collect()
@@ -61,8 +47,6 @@ impl ValueEnum for Simulated {
             Self::FastPaxos => {
                 "Fast Paxos: decisions of one value each, sent directly to the acceptors"
             }
-            Self::Saga => "Sagas: transactions that are carried out or undone",
-            Self::Transaction => "Transactions across groups, by two-phase commit",
         };
         let value = PossibleValue::new(self.name()).help(what);
         Some(if self.name().contains('_') {
@@ -81,8 +65,6 @@ impl Simulated {
             Self::Eventual => Protocol::Eventual.name(),
             Self::Paxos => "paxos",
             Self::FastPaxos => "fast_paxos",
-            Self::Saga => "saga",
-            Self::Transaction => "transaction",
         }
     }
 
@@ -108,8 +90,6 @@ impl Simulated {
             Self::Log(protocol) => all.within(tools::faults_of(protocol)),
             Self::Eventual => all.within(tools::faults_of(Protocol::Eventual)),
             Self::Paxos | Self::FastPaxos => all.within(DECISION_FAULTS.into_iter().collect()),
-            Self::Saga => all.within(SAGA_FAULTS.into_iter().collect()),
-            Self::Transaction => all.within(TRANSACTION_FAULTS.into_iter().collect()),
         }
     }
 
@@ -126,8 +106,6 @@ impl Simulated {
             Self::Paxos => Ok(tools::decide::<paxos::Role>(plan)),
             Self::FastPaxos => Ok(tools::decide::<fast_paxos::Role>(plan)),
             Self::Eventual => tools::run_eventual(plan, None),
-            Self::Saga => Ok(tools::run_quietly(|| consensus_core::sim::sagas(plan))),
-            Self::Transaction => Ok(tools::run_quietly(|| consensus_core::sim::transactions(plan))),
         }
     }
 
@@ -144,10 +122,6 @@ impl Simulated {
             Self::Paxos => Ok(tools::shrink_decisions::<paxos::Role>(plan)),
             Self::FastPaxos => Ok(tools::shrink_decisions::<fast_paxos::Role>(plan)),
             Self::Eventual => Ok(tools::shrink_eventual(plan, None)),
-            Self::Saga => Ok(tools::shrink_quietly(|| consensus_core::sim::shrink_sagas(plan))),
-            Self::Transaction => {
-                Ok(tools::shrink_quietly(|| consensus_core::sim::shrink_transactions(plan)))
-            }
         }
     }
 
@@ -161,8 +135,6 @@ impl Simulated {
             Self::Paxos => Bug::of_paxos().collect(),
             Self::FastPaxos => Bug::of_fast_paxos().collect(),
             Self::Eventual => Bug::of_eventual().collect(),
-            Self::Saga => Bug::of_sagas().collect(),
-            Self::Transaction => Bug::of_transactions().collect(),
         }
     }
 

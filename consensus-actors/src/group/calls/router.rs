@@ -33,7 +33,6 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         runtime::spawn_on,
         sync::lock,
     },
@@ -361,7 +360,7 @@ impl Router {
 /// a group without leases refuses it wherever its key is.
 fn make_linearizable(ask: &mut Ask) {
     let Ask::Query { level, .. } = ask else { return };
-    let keeps_level = *level == ReadLevel::Lease && !KnownBug::RepeatDropsLeaseLevel.is_back();
+    let keeps_level = *level == ReadLevel::Lease;
     if !keeps_level {
         *level = ReadLevel::Linearizable;
     }
@@ -484,7 +483,7 @@ impl Retry {
         if self.router.have_keys_moved() {
             return true;
         }
-        if !self.has_commit_token || KnownBug::OutdatedRoutesRefuseToken.is_back() {
+        if !self.has_commit_token {
             return false;
         }
         let time_left = self.time_left();

@@ -24,7 +24,7 @@ use super::{
     request::Addressee,
 };
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock, invariants, known_bugs::KnownBug, sync::lock},
+    base::{abort::AbortOnPanic, clock::NodeClock, invariants, sync::lock},
     group::calls::{call::Call, pending_call::CallSink},
     net::transport::{
         Feature, Features, Item, Kind, Links, PeerTable, Standing, fragments::push_message,
@@ -102,8 +102,7 @@ impl EventualReplica {
 
     fn start_calls(&mut self, waiting: Vec<(Request, Caller)>) {
         let mut calls = Vec::with_capacity(waiting.len());
-        let is_leaving = self.leaving.contains(&self.services.clock.now())
-            && !KnownBug::LeavingNodeWritesAlone.is_back();
+        let is_leaving = self.leaving.contains(&self.services.clock.now());
         for (mut request, caller) in waiting {
             let is_write = !matches!(request.action, Action::Query(_));
             if is_leaving && is_write && request.level == Level::One {

@@ -11,7 +11,7 @@ use consensus_core::{
 
 use super::{ByzantineContext, ReplicaContext, host::Server};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     group::status::EpochKeys,
     net::{
         keys::{
@@ -84,7 +84,6 @@ impl SignedReplies {
         // clients could then not tell a new client from one that it has forgotten.
         if let Some(report) = report_log_time(&request.body, log_time)
             && context.group_status.versions().framework >= VOUCHED_TIME_FROM
-            && !KnownBug::LogTimeUnreported.is_back()
         {
             send(context, client, &report);
         }

@@ -177,7 +177,6 @@ impl NodeView for ReplicaContext {
         self.seed_id.get().is_some()
             && &*self.name != DIRECTORY
             && !self.kind.keeps_sagas
-            && !KnownBug::LateGroupBeginsAtZero.is_back()
             && !KnownBug::LostGroupBeginsAtZero.is_back()
     }
 

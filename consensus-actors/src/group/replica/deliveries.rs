@@ -17,10 +17,7 @@ use tokio::time::sleep;
 use super::{ReplicaHandle, ReplicaHost};
 use crate::{
     answers::FailingSink,
-    base::{
-        error::{Code, Error},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error},
     config::sharding::root_id,
     group::delivery::{Delivered, Sender, item_id},
 };
@@ -116,9 +113,6 @@ impl ReplicaHost {
 /// through the outbox while none of its results can be stored.
 async fn complete(host: &ReplicaHandle, sender: &Sender, message: &Item, reply: Bytes) -> u64 {
     while let Err(error) = sender.commit_reply(message, reply.clone()).await {
-        if KnownBug::FailedReplyAcknowledged.is_back() {
-            break;
-        }
         let message = message.clone();
         let must_repeat = host.ask(move |host| {
             host.on_failed_delivery(message.clone(), error.with_prefix("the sink's reply waits: "));

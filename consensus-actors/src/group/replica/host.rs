@@ -36,7 +36,6 @@ use crate::{
     base::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         simulation,
     },
     group::{
@@ -717,8 +716,7 @@ impl ReplicaHost {
     fn on_releases_changed(&mut self) {
         let replica = self.replica();
         if replica.versions().framework >= VOUCHED_TIME_FROM {
-            let stands_still = KnownBug::PbftTimeStandsStill.is_back();
-            let slowdown = if stands_still { 100 } else { self.server.log_time_slowdown() };
+            let slowdown = self.server.log_time_slowdown();
             self.context.protocol.set_pace(replica.now(), slowdown);
         }
         self.publish_releases();

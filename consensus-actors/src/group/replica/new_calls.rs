@@ -12,10 +12,7 @@ use consensus_core::{
 
 use super::{ReplicaContext, ReplicaHost};
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     group::calls::{
         call::Answer, call_gate::Released, encoding::operation, pending_call::PendingCall,
         source::Source,
@@ -48,7 +45,7 @@ impl ReplicaHost {
                 continue;
             }
             let mut timeout = call.deadline.unwrap_or_else(|| self.server.config().deadline);
-            if matches!(call.ask, Ask::Keyed { .. }) && !KnownBug::WaitOutlivesKey.is_back() {
+            if matches!(call.ask, Ask::Keyed { .. }) {
                 // Another call may use the key meanwhile, and this one must still find it.
                 timeout = timeout.min(self.server.rules().key_lifetime());
             }

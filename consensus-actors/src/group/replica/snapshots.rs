@@ -24,10 +24,7 @@ use super::{
     Job, ReplicaContext, ReplicaHandle, ReplicaHost, spare::SpareCopies, standby::Standby,
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::{ArchiveBug, KnownBug},
-    },
+    base::error::{Code, Error, Result},
     storage::snapshots::{AfterReports, AwaitRecord, OnRestored, Relay, Restore, Save, SaveState},
     surroundings::{Platform, Workers},
 };
@@ -250,9 +247,6 @@ impl ReplicaHost {
     /// Asks the protocol to order a snapshot. It ignores that while it waits for the report of the
     /// previous one, so the request takes the same way as the reports.
     pub(super) fn ask_for_snapshot(&self) {
-        if KnownBug::RequestOvertakesReport.is_back() {
-            return self.context.protocol.take_snapshot();
-        }
         let protocol = Arc::clone(&self.context.protocol);
         self.context.archive.do_send(AfterReports(Box::new(move || protocol.take_snapshot())));
     }
@@ -316,8 +310,7 @@ impl ReplicaHost {
             waiter.send(result).ok();
         });
         // Under PBFT a quorum chooses the snapshot, and may never agree on this one.
-        let needs_record = self.server.config().faulty_max.is_none();
-        if needs_record && !KnownBug::SnapshotAnsweredUnrecorded.is_back() {
+        if self.server.config().faulty_max.is_none() {
             self.context.archive.do_send(AwaitRecord { group: self.context.storage, index, done });
         } else {
             done(true);
@@ -379,7 +372,7 @@ impl ReplicaHost {
         answer: oneshot::Sender<StateCopy>,
     ) {
         let index = self.replica().applied();
-        let is_stopped = self.server.is_stopped() && !ArchiveBug::DivergedBaseKept.is_back();
+        let is_stopped = self.server.is_stopped();
         if !indexes.contains(&index)
             || is_stopped
             || self.replica().is_unconfirmed()

@@ -29,7 +29,7 @@ use tracing::Span;
 
 use super::output_queue::OutputQueue;
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock, known_bugs::KnownBug, runtime},
+    base::{abort::AbortOnPanic, clock::NodeClock, runtime},
     group::{
         role_slot::{InputSink, RoleSlot, SlotRequest},
         status::{EpochKeys, PbftLog},
@@ -178,7 +178,7 @@ impl<P: Hosted> RoleContext<P> {
             messages: Vec::new(),
         });
         context.slot.open();
-        if P::TICKS_AT_START && !KnownBug::MembersKnownLate.is_back() {
+        if P::TICKS_AT_START {
             context.slot.send([Input::Tick]);
         }
         P::start(role, context, true);

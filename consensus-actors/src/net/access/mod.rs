@@ -8,10 +8,7 @@ use clap::ValueEnum;
 use consensus_core::{index::Lookup, scan::KeyRange};
 use serde::Deserialize;
 
-use crate::base::{
-    error::{Code, Error, Result},
-    known_bugs::KnownBug,
-};
+use crate::base::error::{Code, Error, Result};
 
 /// What a caller may do. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, ValueEnum)]
@@ -65,9 +62,7 @@ impl Access<'_> {
     pub fn is_within(&self, prefix: &str) -> bool {
         match (self.key, self.range) {
             (Some(key), _) => key.starts_with(prefix),
-            (None, Some(range)) => {
-                range.is_within(prefix) || KnownBug::AnyRangeAuthorized.is_back()
-            }
+            (None, Some(range)) => range.is_within(prefix),
             (None, None) => prefix.is_empty(),
         }
     }

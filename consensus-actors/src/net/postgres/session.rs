@@ -22,7 +22,7 @@ use tokio_postgres::{
 };
 
 use super::transaction_watch::{MARK, TransactionWatch};
-use crate::base::{postgres::StandbyMutant, runtime::spawn_on};
+use crate::base::runtime::spawn_on;
 
 /// How long a dropped connection may take to end its session properly. If it takes longer, a statement
 /// is probably still running, and would keep its locks.
@@ -116,7 +116,7 @@ async fn serve(
     };
     while let Some(Ok(message)) = poll_fn(&mut poll_message).await {
         let AsyncMessage::Notice(notice) = message else { continue };
-        if is_about_unconfirmed_commit(&notice) && !StandbyMutant::WarningIgnored.is_back() {
+        if is_about_unconfirmed_commit(&notice) {
             tracing::warn!(
                 "the database has stopped waiting for its synchronous standby, so a commit does \
                  not count as durable yet; check the standby"

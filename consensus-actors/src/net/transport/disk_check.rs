@@ -32,7 +32,7 @@ use super::{
     peer_rejection::{Cause, PeerRejection},
     peer_table::PeerTable,
 };
-use crate::base::{known_bugs::KnownBug, sync::lock};
+use crate::base::sync::lock;
 
 /// The shortest time to wait for peers that do not answer. Peers that were started together with
 /// this node have read their journals by then.
@@ -157,9 +157,7 @@ impl DiskCheck {
             } else {
                 state.peers_with_other_process.remove(&peer);
             }
-            if cause.is_some_and(Cause::is_wrong_directory)
-                && !KnownBug::RefusedNodesElect.is_back()
-            {
+            if cause.is_some_and(Cause::is_wrong_directory) {
                 state.peers_refusing_directory.insert(peer);
             } else {
                 state.peers_refusing_directory.remove(&peer);

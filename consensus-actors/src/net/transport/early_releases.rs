@@ -11,7 +11,6 @@ use bytes::Bytes;
 use consensus_core::{GroupId, NodeId, identity::Process, sorted::SortedMap};
 
 use super::Item;
-use crate::base::known_bugs::KnownBug;
 
 /// How many bytes of reports are kept for each peer. A report has the names of a type's commands,
 /// arguments and fields, so this is enough for thousands of groups.
@@ -53,9 +52,6 @@ impl EarlyReleases {
 
     /// Keeps a report in the place of the peer's earlier one for the same group.
     pub(super) fn keep(&mut self, peer: NodeId, report: &Item) {
-        if KnownBug::EarlyReleaseDropped.is_back() {
-            return;
-        }
         let reports = self.0.entry(peer).or_default();
         reports.remove(report.group);
         if reports.bytes + cost(report) > BYTES_MAX {

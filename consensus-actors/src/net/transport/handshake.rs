@@ -67,7 +67,7 @@ use super::{
     seed_id::{Restore, SeedId, unqualified},
     stream::Stream,
 };
-use crate::{base::known_bugs::KnownBug, surroundings::Limits};
+use crate::surroundings::Limits;
 
 /// The version of the layout of frames, items and messages in this build.
 pub(super) const PROTOCOL_VERSION: u32 = 3;
@@ -303,7 +303,7 @@ impl Identity {
     /// this node is excluded for good, as it is for an older copy of its disk.
     fn check_own_memory(&self, peer: NodeId, seen: Option<Seen>) -> Result<(), PeerRejection> {
         let has_forgotten = seen.is_some_and(|seen| self.reports.disks().has_forgotten(peer, seen));
-        if !has_forgotten || KnownBug::ResumedProcessAccepted.is_back() {
+        if !has_forgotten {
             return Ok(());
         }
         let successor = "a node with an empty data directory, a new --id";
@@ -357,15 +357,12 @@ impl Identity {
         is_replaced
             && (!self.disk_check.is_cluster_running() || self.are_most_of_cluster(&replaced_peers))
             && self.peer_table.standing() != Standing::Waiting
-            && !KnownBug::ReplacedClusterServes.is_back()
     }
 
     /// Returns whether these peers include a majority of the voters of each group.
     fn are_most_of_cluster(&self, peers: &BTreeSet<NodeId>) -> bool {
         let groups = self.peer_table.memberships();
-        !groups.is_empty()
-            && groups.iter().all(|members| are_most_voters(peers, members))
-            && !KnownBug::RunningNodeNeverYields.is_back()
+        !groups.is_empty() && groups.iter().all(|members| are_most_voters(peers, members))
     }
 
     /// Checks that a peer has begun with the same nodes as this one. Otherwise, their majorities need
@@ -378,7 +375,7 @@ impl Identity {
         // Nodes that have met under an earlier release may have agreed on their members since.
         let peers = self.peer_table.peers();
         let is_first_meeting = peers.get(&peer).is_none_or(|known| known.incarnation.is_none());
-        if !is_first_meeting || KnownBug::OtherFoundersAccepted.is_back() {
+        if !is_first_meeting {
             return Ok(());
         }
         // Neither side can tell which list is right. If both could serve, both must stop.
@@ -405,7 +402,7 @@ impl Identity {
         let expected = voucher(self.incarnation, caller.node, caller.incarnation);
         let is_known_with_other_disk = shown.is_some_and(|shown| shown != expected);
         let is_alone = *self.founders == [self.node] && self.peer_table.peers().is_empty();
-        if !is_known_with_other_disk || !is_alone || KnownBug::WipedNodeServesAlone.is_back() {
+        if !is_known_with_other_disk || !is_alone {
             return Ok(());
         }
         let successor = "a node with an empty data directory, a new --id";
@@ -583,8 +580,7 @@ pub(super) async fn call(
         Welcome::Refused { reason, cause, restore, restored_at, refuser, .. } => {
             let cause = identity.weigh_refusal(cause, refuser);
             // A node without data yields even to a single restored node. It has missed its copy.
-            let is_empty = identity.reports.disks().has_begun_empty()
-                && !KnownBug::EmptyNodesOutvoteRestore.is_back();
+            let is_empty = identity.reports.disks().has_begun_empty();
             let missed_restore = restore.filter(|_| is_empty).map(|restore| restore.at);
             let restored_at = restored_at.or(missed_restore);
             let is_superseded = identity.is_superseded(peer, restored_at);
@@ -737,12 +733,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     if checked.is_ok() && wish == Wish::Link {
         // While the disk stalls, the peer gives up and calls again. Without a time limit, its
         // abandoned greetings would use up the connections of this port.
-        let limit = if KnownBug::GreetingOutlastsCaller.is_back() {
-            Duration::MAX
-        } else {
-            GREETING_TIMEOUT
-        };
-        let stored = timeout(limit, identity.peer_table.await_stored_incarnation(peer));
+        let stored = timeout(GREETING_TIMEOUT, identity.peer_table.await_stored_incarnation(peer));
         let stalled = |_| io::Error::other(format!("the disk is too slow to record {peer}"));
         checked = stored.await.map_err(stalled)?;
     }
@@ -889,7 +880,6 @@ fn add_if_vouched(caller: &Claim, shown: Option<u128>, identity: &Identity) {
         && shown == Some(expected)
         && identity.auth.is_none()
         && !identity.peer_table.peers().contains_key(&caller.node)
-        && !KnownBug::NewMemberRefused.is_back()
     {
         let new = PeerInfo { node: caller.node, address, incarnation: None };
         identity.peer_table.add_reported_peers(vec![new]);

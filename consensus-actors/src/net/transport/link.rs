@@ -24,7 +24,7 @@ use super::{
     queue::Queue,
     tls_stream,
 };
-use crate::base::{abort::AbortOnPanic, backoff::Backoff, known_bugs::KnownBug, runtime};
+use crate::base::{abort::AbortOnPanic, backoff::Backoff, runtime};
 
 /// Items wait for the peer.
 pub(crate) struct ItemsWaiting;
@@ -175,7 +175,7 @@ impl Link {
         let detector = &self.identity.failure_detector;
         let is_relay_lost =
             detector.relay_to(self.peer).is_some_and(|relay| !detector.is_direct(relay));
-        if is_relay_lost && !KnownBug::DeadRelayKept.is_back() {
+        if is_relay_lost {
             self.on_lost(&io::Error::other("the relay is out of reach"), ctx);
         }
         let search = self.route_search.begin_if_due(&self.network, &self.identity, self.peer);

@@ -23,7 +23,7 @@ use consensus_core::{
 
 use super::peer_rejection::{Cause, PeerRejection};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     net::keys::{Keys, verifier},
 };
 
@@ -77,9 +77,7 @@ impl KnownKeys {
         let latest_key = keyrings.iter().rev().find_map(|keyring| keyring.replica(peer)).copied();
         keyrings.retain(|keyring| {
             let is_in_use = self.epochs.values().any(|epoch| *epoch == keyring.epoch());
-            is_in_use
-                || keyring.replica(peer) == latest_key.as_ref()
-                || KnownBug::RetiredKeyConnects.is_back()
+            is_in_use || keyring.replica(peer) == latest_key.as_ref()
         });
         keyrings
     }
@@ -273,7 +271,6 @@ mod tests {
 
     // Goal: during a rotation, a node reaches peers that know only one of its keys. Afterwards, the
     // old key is worthless.
-    // Method: the last check fails if the bug is put back.
     #[test]
     fn rotated_key_counts_until_no_group_uses_it() {
         let [rotated, approving, outdated, _] = nodes();
@@ -295,8 +292,6 @@ mod tests {
         approving.record_keyring(GroupId(1), &new);
         assert!(accepts(&approving, &rotated) && accepts(&approving, &outdated));
         assert!(!accepts(&approving, &thief));
-        KnownBug::put_back(Some(KnownBug::RetiredKeyConnects));
-        assert!(accepts(&approving, &thief));
     }
 
     // Goal: a faulty node cannot make a correct one retire.

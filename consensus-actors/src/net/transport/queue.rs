@@ -28,11 +28,7 @@ use super::{
     fair_queue::{FairQueue, Flow, WaitingItem},
     fragments::split_item,
 };
-use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
-    config::constants::FRAME_BYTES_MAX,
-    surroundings::Limits,
-};
+use crate::{base::sync::lock, config::constants::FRAME_BYTES_MAX, surroundings::Limits};
 
 /// How many bytes may wait for a peer. Further items are dropped, as a network would drop them, and
 /// the protocols send them again.
@@ -90,7 +86,7 @@ impl Waiting {
         }
         let is_message = matches!(item.kind, Kind::Message | Kind::ReplicaMessage);
         let has_backlog = self.bytes > backlog.min(self.frame_target);
-        let is_checked = is_message && has_backlog && !KnownBug::RepeatsQueued.is_back();
+        let is_checked = is_message && has_backlog;
         let hash = is_checked.then(|| XxHash3_64::oneshot_with_seed(item.group.0, &item.bytes));
         if hash.is_none_or(|hash| self.hashes.insert(hash)) {
             self.bytes += size;
@@ -129,7 +125,7 @@ impl Queue {
                 waiting.add(item, flow, self.backlog);
                 continue;
             }
-            let may_split = waiting.takes_long_items && !KnownBug::LongItemsDropped.is_back();
+            let may_split = waiting.takes_long_items;
             match may_split.then(|| split_item(&item, self.room)).flatten() {
                 Some(fragments) => {
                     for fragment in fragments {
@@ -170,7 +166,7 @@ impl Queue {
     /// Adapts the length of frames to the time that the last one has waited for the connection.
     pub(super) fn note_written(&self, bytes: usize, took: Duration) {
         let mut waiting = lock(&self.waiting);
-        let fitting = if took > FRAME_TIME && !KnownBug::GroupFloodsLink.is_back() {
+        let fitting = if took > FRAME_TIME {
             (bytes as u128 * FRAME_TIME.as_micros() / took.as_micros()) as usize
         } else {
             waiting.frame_target + bytes / 2
@@ -282,13 +278,6 @@ mod tests {
             queue.fill(&mut frame);
             assert_eq!(frame.len(), 3 * 13 + (1 << 20) + 2 * 25, "a repeat waits too");
         }
-    }
-
-    #[test]
-    #[should_panic(expected = "a repeat waits too")]
-    fn repeats_would_pile_up() {
-        KnownBug::put_back(Some(KnownBug::RepeatsQueued));
-        repeats_do_not_pile_up();
     }
 
     // Goal: on a slow link, other groups and calls pass the backlog of a group, and frames become

@@ -4,8 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::known_bugs::KnownBug;
-
 /// The restore or recovery with which a cluster has begun. Its founders read this from their seed,
 /// and tell the nodes that join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +61,6 @@ impl SeedId {
         if let Some((reported, store)) = reported.zip(self.store.as_ref())
             && self.get().is_some()
             && self.restore().is_none()
-            && !KnownBug::JoinedNodeIgnoresRestore.is_back()
         {
             store.store_restore(self.restore.get_or_init(|| reported));
         }

@@ -20,7 +20,6 @@ use consensus_core::{
 
 use super::restore::Contents;
 use crate::{
-    base::known_bugs::KnownBug,
     config::sharding::{first_groups, is_part_of},
     group::hosted::HostedType,
     node::{
@@ -201,7 +200,7 @@ impl BackupExport<'_> {
             let is_owned = settlement.is_none_or(|Settlement { layout, kept, .. }| {
                 kept.as_ref().is_some_and(|span| layout.is_in(key.as_bytes(), span))
             });
-            if self.is_wanted(&key) && (is_owned || KnownBug::ExportIgnoresSpans.is_back()) {
+            if self.is_wanted(&key) && is_owned {
                 (self.write_line)(&line)?;
             }
         }

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     group::write_pause::{PAUSE_DEFAULT, PAUSE_MAX, WritePause},
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind, Links},
     node::decisions::acceptor_sets::AcceptorSets,
@@ -209,7 +209,6 @@ impl BackupPeers {
                 // directory. Until then its list is incomplete, so it waits to be asked again.
                 let all_names = match self.decisions.names() {
                     Some(names) => names,
-                    None if KnownBug::DecisionsListedEarly.is_back() => Vec::new(),
                     None => return,
                 };
                 let decisions =

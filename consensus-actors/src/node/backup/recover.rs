@@ -121,8 +121,7 @@ enum Unreadable {
 
 impl Unreadable {
     fn is_cause_of(error: &io::Error) -> bool {
-        let is_cause = error.get_ref().is_some_and(|cause| cause.is::<Self>());
-        is_cause && !KnownBug::UnreadableCopyIsLost.is_back()
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
 }
 
@@ -287,7 +286,7 @@ impl Survivor {
             return Err(io::Error::other("the node is a witness"));
         }
         let has_votes = *protocol == Protocol::MultiPaxos || protocol.is_leaderless();
-        if has_votes && !KnownBug::VotesAfterGapLost.is_back() {
+        if has_votes {
             self.votes.insert(group, log.clone());
         }
         let base = match seed {
@@ -433,7 +432,6 @@ impl Recovery {
         // keys which the surviving copies may have missed.
         let directory = newest_directory(&mut survivors)?;
         let regions = directory.regions();
-        mutant! { let regions = &wrong::regions_forgotten(regions) }
         let spans = settle_spans(&survivors, regions)?;
         Ok(Self { survivors, spans, directory })
     }
@@ -485,9 +483,6 @@ fn check_one_cluster(survivors: &[Survivor]) -> io::Result<()> {
                 checked.path.display()
             )));
         }
-        if KnownBug::RecoverTrustsWipedDisk.is_back() {
-            break;
-        }
     }
     Ok(())
 }
@@ -498,11 +493,9 @@ fn check_one_cluster(survivors: &[Survivor]) -> io::Result<()> {
 /// only trace of a sharded family on a node that has just joined.
 fn group_names(path: &DiskPath, families: &BTreeMap<String, u64>) -> BTreeMap<GroupId, String> {
     let mut names = group_files::read_names(path);
-    if !KnownBug::RecoverMissesFamily.is_back() {
-        for (family, count) in families {
-            let groups = first_groups(family, *count as usize);
-            names.extend(groups.map(|name| (GroupId::named(&name), name)));
-        }
+    for (family, count) in families {
+        let groups = first_groups(family, *count as usize);
+        names.extend(groups.map(|name| (GroupId::named(&name), name)));
     }
     names
 }
@@ -661,9 +654,6 @@ impl GroupCopy {
 
 /// Fills the gaps in the copies of each group from each other.
 fn fill_gaps(survivors: &mut [Survivor]) {
-    if KnownBug::PreparedBatchesLost.is_back() {
-        return;
-    }
     for group in Vec::from_iter(choose(survivors).into_keys()) {
         #[cfg(feature = "epaxos")]
         recover_open_instances(survivors, group);
@@ -695,8 +685,7 @@ fn mark_outdated(survivors: &mut [Survivor]) {
     }
     for survivor in survivors {
         let node = survivor.identity.node;
-        survivor.is_outdated = survivor.journal_lengths.get(&node) < longest.get(&node)
-            && !KnownBug::OutdatedDiskVotes.is_back();
+        survivor.is_outdated = survivor.journal_lengths.get(&node) < longest.get(&node);
     }
 }
 

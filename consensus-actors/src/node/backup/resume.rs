@@ -16,10 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     answers::Affected,
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     group::{calls::call::Call, hosted::Group},
 };
 
@@ -62,7 +59,7 @@ pub(crate) async fn resume(
             }
         }
         let is_done = !has_whole_families || resumed_spans.into_values().all(covers_all_keys);
-        if is_done || KnownBug::ResumeMissesSplit.is_back() {
+        if is_done {
             let unchanged = (groups.len() as u64).saturating_sub(changed);
             return Ok(Affected { changed, unchanged });
         }

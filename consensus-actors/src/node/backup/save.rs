@@ -27,10 +27,7 @@ use super::{
     peers::BackupPeers,
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     group::{calls::call::Call, hosted::Group, write_pause::INTERVAL_FACTOR},
     node::{
         Shared,
@@ -308,7 +305,7 @@ fn spans_of(node: &Shared, readings: &[GroupReading]) -> Option<Spans> {
     // A node that has just joined may learn during a round that a family is sharded. A root that
     // was not asked for its keys would pass for the owner of all of them.
     let is_outdated = |reading: &GroupReading| reading.group.is_placed() && !reading.was_placed;
-    if readings.iter().any(is_outdated) && !KnownBug::BackupMissesSplit.is_back() {
+    if readings.iter().any(is_outdated) {
         return None;
     }
     let file =

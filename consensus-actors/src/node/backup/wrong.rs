@@ -1,15 +1,9 @@
 //! The deliberately wrong code of the known bugs in `recover`.
 //! No function changes anything unless its bug is put back.
 
-use std::borrow::Cow;
-
-use consensus_core::{GroupId, regions::RegionMap};
+use consensus_core::GroupId;
 
 use crate::{base::known_bugs::KnownBug, node::seed::Seed};
-
-pub(super) fn regions_forgotten(map: &RegionMap) -> Cow<'_, RegionMap> {
-    if KnownBug::RecoverIgnoresDirectory.is_back() { Cow::default() } else { Cow::Borrowed(map) }
-}
 
 pub(super) fn skips_lost_group(seed: &Seed, group: GroupId) -> bool {
     KnownBug::LostGroupBeginsAtZero.is_back()

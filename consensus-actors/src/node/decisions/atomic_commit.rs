@@ -35,13 +35,6 @@ impl NodeActor {
         let timeout = self.settings.get(&ELECTION_TIMEOUT) * 2;
         let config = R::configure(self.settings.id, acceptors, retry, timeout);
         let (process, durable) = self.recover::<Transactions<R>>(config, "transactions", home)?;
-        #[cfg(test)]
-        let process = {
-            let mut process = process;
-            let mutant = crate::base::known_bugs::KnownBug::of_core();
-            consensus_core::internal::set_commit_bug(&mut process, mutant);
-            process
-        };
         let slot = Arc::new(RoleSlot::empty());
         let requests: Arc<dyn RoleRequests> = Arc::clone(&slot) as _;
         self.commit_roles.push(Arc::clone(&requests));

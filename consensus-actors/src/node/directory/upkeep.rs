@@ -17,7 +17,6 @@ use super::{LocalDirectory, members::known_members};
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         sync::lock,
     },
     config::{
@@ -136,7 +135,7 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
 /// cluster. A new node may refuse connections from a removed member, and such a leader could never
 /// add it to the directory.
 fn next_leader(node: &Shared, state: &Directory, log_members: &Membership) -> Option<NodeId> {
-    if !state.members().is_retired(node.id) || KnownBug::RemovedNodeLeadsDirectory.is_back() {
+    if !state.members().is_retired(node.id) {
         return None;
     }
     let can_lead = |member: &NodeId| log_members.is_voter(*member) && node.identity.is_up(*member);
@@ -333,7 +332,7 @@ impl LocalDirectory {
         let began = Instant::now();
         while began.elapsed() < CATCH_UP_TIME_LIMIT {
             let (_, applied) = log.status.read();
-            if applied >= token.index() || KnownBug::OldDirectoryIsCurrent.is_back() {
+            if applied >= token.index() {
                 let copy = log.replica().copy_state::<Directory>().await;
                 let (_, state) = copy.map_err(|_| Error::stopping(Outcome::NotApplied))?;
                 return Ok(state);

@@ -38,7 +38,7 @@ pub(super) async fn check_hosted(node: &Shared, task: &Task) -> Result {
     if node.catalog.is_starting() {
         return Err(not_yet("the node is starting"));
     }
-    if task.step.scope.skips_unhosted || ErasureBug::UnhostedGroupSkipped.is_back() {
+    if task.step.scope.skips_unhosted {
         return Ok(());
     }
     let mut stored = on_worker(node, group_files::with_snapshots).await?;
@@ -66,14 +66,10 @@ pub(super) async fn erase(node: &Shared, task: &Task) -> Result {
     if !ErasureBug::JournalKept.is_back() {
         replace_journal(node, task).await?;
     }
-    if !ErasureBug::SpoolKept.is_back() {
-        task.show("empties its spool");
-        spool_files::erase(node).await.map_err(not_yet)?;
-    }
+    task.show("empties its spool");
+    spool_files::erase(node).await.map_err(not_yet)?;
     // Only now is it certain that no log begins at the seed.
-    if !ErasureBug::SeedKept.is_back() {
-        remove_seed(node, task).await?;
-    }
+    remove_seed(node, task).await?;
     // A loss of power must not bring a removed file back.
     on_worker(node, |data| {
         let directories = ["snapshots", "rows", "seed", SCRATCH, SPOOL].map(|name| data.join(name));

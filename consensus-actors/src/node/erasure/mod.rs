@@ -31,7 +31,6 @@ use crate::{
     answers::{Erasure, numbers},
     base::{
         error::{Code, Error, Result},
-        known_bugs::ErasureBug,
         runtime::join_all,
     },
     net::transport::Feature,
@@ -123,7 +122,6 @@ async fn poll(node: &Arc<Shared>, step: ErasureStep) -> Result<Poll> {
             Some(Progress::Refused(reason)) => {
                 return Err(refusal(format!("{member} cannot erase: {reason}")));
             }
-            None if ErasureBug::SilentNodeSkipped.is_back() => {}
             None => poll.waiting_for.push(format!("{member} does not answer")),
         }
     }

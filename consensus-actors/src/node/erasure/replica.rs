@@ -107,7 +107,7 @@ impl<'a> Replica<'a> {
         let open_then = self.read(OpenWork::of).await?;
         let has_ended = async || {
             let open_now = self.read(OpenWork::of).await?;
-            Ok(!open_now.overlaps(&open_then) || ErasureBug::OpenWorkIgnored.is_back())
+            Ok(!open_now.overlaps(&open_then))
         };
         self.show("waits for a transaction, a split or a merge");
         wait_until(has_ended).await?;
@@ -141,7 +141,7 @@ impl<'a> Replica<'a> {
         let changes = wait_for(pull).await?;
         wait_until(async || {
             let have_settled = data.inspect(move |replica| changes.have_settled(replica)).await;
-            Ok(have_settled.ok_or_else(|| not_yet(GONE))? || ErasureBug::MarksKept.is_back())
+            Ok(have_settled.ok_or_else(|| not_yet(GONE))?)
         })
         .await
     }
@@ -154,7 +154,7 @@ impl<'a> Replica<'a> {
         // converts states may have begun since then.
         self.settle().await?;
         let is_on_disk = self.read(AnyReplica::is_on_disk).await?;
-        if is_on_disk && !ErasureBug::StaleRowsKept.is_back() {
+        if is_on_disk {
             self.await_upkeep().await?;
         }
         // No snapshot that was begun before this moment reaches this index.
@@ -164,11 +164,9 @@ impl<'a> Replica<'a> {
         if !ErasureBug::SnapshotsKept.is_back() {
             self.remove_snapshots_before(index).await?;
         }
-        if !ErasureBug::TailKept.is_back() {
-            // A member that is added later would get these entries, and write them to its journal.
-            // Under EPaxos and PBFT, a new member always begins with a snapshot.
-            self.ask(move |host| host.context.protocol.drop_tail(index)).await?;
-        }
+        // A member that is added later would get these entries, and write them to its journal.
+        // Under EPaxos and PBFT, a new member always begins with a snapshot.
+        self.ask(move |host| host.context.protocol.drop_tail(index)).await?;
         if is_on_disk {
             self.rewrite().await
         } else {

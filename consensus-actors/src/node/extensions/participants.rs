@@ -16,10 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     net::transport::Feature,
     node::{
         Node, Shared,
@@ -139,9 +136,6 @@ async fn list_branches(
 ///
 /// A mistake does no harm to safety: a node that still runs such a transaction repeats it.
 async fn find_abandoned(node: &Shared, branches: &[BranchInfo]) -> Option<Vec<TransactionId>> {
-    if KnownBug::AbandonedBranchWaits.is_back() {
-        return None;
-    }
     let soon = node.transactions.peers()?.wall_time() + DEMAND_GRACE;
     let lasting = branches.iter().filter(|branch| branch.expires > soon);
     let ids = lasting.map(|branch| branch.id).take(ASKED_MAX).collect();
@@ -220,7 +214,6 @@ async fn decide_without_voter(
         // Only the removal of a voter replaces the acceptors by itself, not that of a learner.
         if let Some(own) = &node.directory
             && !acceptors.is_closed()
-            && !KnownBug::RemovedLearnerLeavesBranch.is_back()
         {
             own.close_acceptors(acceptors.number()).await?;
         }

@@ -8,7 +8,6 @@ use std::{
 use consensus_core::{NodeId, pbft::Keyring, sorted::SortedMap};
 
 use crate::{
-    base::known_bugs::KnownBug,
     config::{sharding::is_part_of, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
     net::transport::{PeerHealth, REMOVED, Standing},
@@ -198,7 +197,6 @@ pub(in crate::node) fn obstacle(
     if able >= quorum {
         if let Some(byzantine) = &byzantine
             && !is_quorum_connected(byzantine.keys.keyring(), &able_voters, peers)
-            && !KnownBug::CutOffPeersCount.is_back()
         {
             return Some(format!(
                 "{name} cannot commit: fewer than {quorum} nodes hear each other"

@@ -14,10 +14,7 @@ use tokio::{
 
 use super::node_actor::on_actor;
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     config::{
         Layers,
         sharding::is_split_off,
@@ -48,7 +45,7 @@ pub(super) async fn adopt(node: &Shared, name: &str, layers: &Layers) -> Result 
     if promise_ms == stored.promise_ms {
         return Ok(());
     }
-    if promise_ms < stored.promise_ms && !KnownBug::LongerPromiseForgotten.is_back() {
+    if promise_ms < stored.promise_ms {
         outlast_promise(node, directory.opened_at, Duration::from_millis(stored.promise_ms))
             .await?;
     }

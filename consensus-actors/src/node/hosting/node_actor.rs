@@ -16,7 +16,6 @@ use crate::{
         abort::AbortOnPanic,
         clock::{Clock, NodeClock},
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
     },
     config::{
         Layers, Settings,
@@ -255,11 +254,6 @@ impl NodeActor {
         let mut config = group_config::log_config(&self.settings, name, member, first);
         config.reads_from = self.draw()? >> 1;
         config.tail_bytes = self.surroundings.limits.tail_bytes;
-        #[cfg(test)]
-        {
-            let mutant = KnownBug::of_core();
-            config.bug = mutant.map(consensus_core::mutants::Bug::Node);
-        }
         Ok(config)
     }
 
@@ -293,7 +287,7 @@ impl NodeActor {
     /// Returns the epoch in which a group begins if it has no records; `None` for the latest listed
     /// one. The owner may have listed changes that are not made yet, and a replica never goes back.
     fn epoch_of_new_groups(&self, auth: &PeerAuth) -> Option<u64> {
-        if auth.has_run_pbft() || KnownBug::NewNodeWaitsInLastEpoch.is_back() {
+        if auth.has_run_pbft() {
             return Some(auth.keyring_in_force().epoch());
         }
         let of_members = auth.keyring_with(&self.peer_table.peer_ids());

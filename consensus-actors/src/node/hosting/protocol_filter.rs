@@ -20,7 +20,7 @@ use consensus_core::{
 };
 
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     net::transport::{GroupReceiver, Item, Kind, PeerTable},
 };
 
@@ -41,8 +41,7 @@ impl ProtocolFilter {
         let mut rest = item.bytes.clone();
         Release::decode(&mut rest)?;
         let is_eventual_here = self.peer_table.is_eventual(item.group);
-        let differs = rest.first().is_some_and(|there| *there != u8::from(is_eventual_here))
-            && !KnownBug::EventualNodeVotesForLog.is_back();
+        let differs = rest.first().is_some_and(|there| *there != u8::from(is_eventual_here));
         self.peer_table.record_other_protocol(item.group, from, differs);
         if !differs {
             lock(&self.ignored_peers).remove(&from);

@@ -187,7 +187,7 @@ impl QuorumReports {
         let written = store.change(|file| {
             for (group, setting) in &missing {
                 let stored = &mut file.groups.entry(group.clone()).or_default().phase1;
-                if stored.is_none() || KnownBug::FirstPhase1Forgotten.is_back() {
+                if stored.is_none() {
                     *stored = Some(*setting);
                 }
             }

@@ -21,7 +21,6 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         runtime,
     },
     config::{
@@ -183,11 +182,6 @@ impl NodeActor {
         }
         config.segment_bytes = journal_config(&self.settings).segment_bytes();
         config.version_max = version_max(settings.find(&VERSION_MAX));
-        #[cfg(test)]
-        {
-            let mutant = KnownBug::of_core();
-            consensus_core::internal::set_eventual_bug(&mut config, mutant);
-        }
 
         let data = data_id(group);
         let found = self.recovered.records.get(&data).into_iter().flatten();
@@ -217,7 +211,7 @@ impl NodeActor {
             );
             Error::new(Code::Config, message)
         })?;
-        if fields == earlier || KnownBug::FieldTypesForgotten.is_back() {
+        if fields == earlier {
             return Ok(());
         }
         // A node with a full disk must still start. Its next start stores the fields.

@@ -305,7 +305,7 @@ impl NodeActor {
         config.framework_version = self.surroundings.limits.framework_version;
         #[cfg(test)]
         {
-            config.node_bug = crate::base::known_bugs::KnownBug::of_core();
+            config.bug = crate::base::known_bugs::KnownBug::of_core();
         }
         consensus_core::internal::set_checks(&mut config, crate::base::invariants::checks());
         config.observer = crate::base::simulation::hooks().map(|simulation| simulation.observer());

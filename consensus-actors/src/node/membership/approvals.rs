@@ -19,10 +19,7 @@ use tokio::time::sleep;
 
 use crate::{
     answers::Change,
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     config::table::KEYS,
     group::status::EpochKeys,
     net::{
@@ -190,7 +187,7 @@ pub(in crate::node) fn check_keys_at_start(auth: &PeerAuth, store: &IdentityStor
     let approved = store.read().approved_keyrings;
     let has_changed = !approved.is_empty() && approved != digests_of(&history);
     // Only groups under PBFT sign approvals.
-    if has_changed && auth.has_run_pbft() && !KnownBug::RestartApprovesUnchecked.is_back() {
+    if has_changed && auth.has_run_pbft() {
         auth.mark_keys_unchecked();
         return Ok(());
     }
@@ -266,9 +263,6 @@ async fn check_keeps_approvals(
     history: &KeyHistory,
     silent_peer: SilentPeer,
 ) -> Result {
-    if KnownBug::ApprovalTakenBack.is_back() {
-        return Ok(());
-    }
     for (epoch, digest) in stored_approvals(node) {
         let is_same = |keyring: &Keyring| *keyring.digest().as_bytes() == digest;
         let is_past = epoch <= present.epoch() && !is_same(present);
@@ -294,9 +288,6 @@ async fn check_keeps_approvals(
 /// Refuses to change the epoch while a new group waits for more nodes to host it. Those would begin
 /// it in the next epoch, and neither part of the group might have a quorum.
 pub(crate) fn check_groups_have_begun(node: &Shared) -> Result {
-    if KnownBug::EpochChangesDuringDeployment.is_back() {
-        return Ok(());
-    }
     let mut groups = node.groups.all();
     groups.retain(|_, group| group.protocol.is_byzantine());
     let has_any_entries = groups.values().any(|group| group.status().last.0 > 0);

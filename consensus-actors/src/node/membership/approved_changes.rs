@@ -7,8 +7,6 @@ use std::{fmt, sync::Arc};
 
 use consensus_core::{Change, ChangeError, NodeId, internal::next_keyring, pbft::Keyring};
 
-#[cfg(test)]
-use super::wrong;
 use super::{
     approvals::{
         ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
@@ -19,7 +17,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::{KnownBug, mutant},
+        known_bugs::KnownBug,
     },
     group::{hosted::Group, status::EpochKeys},
     net::transport::{Feature, PeerAuth},
@@ -120,7 +118,6 @@ async fn check_next_epoch(
 ) -> Result<(), String> {
     let history = auth.keys().history;
     let next = next_keyring(&history, present);
-    mutant! { let next = wrong::abandoned_keyring(&history, present).or(next) }
     let next = next.ok_or_else(|| ChangeError::NotApproved.to_string())?;
     let approved = Step::between(present, next);
     if requested != approved {

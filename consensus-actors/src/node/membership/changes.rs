@@ -515,8 +515,7 @@ fn check_verb(change_request: &MembershipRequest, group: &str, members: &Members
         MembershipRequest::Replace { dead, new, .. }
             if members.is_retired(*dead)
                 && !members.is_member(*new)
-                && !members.is_retired(*new)
-                && !KnownBug::SuccessorStaysLearner.is_back() =>
+                && !members.is_retired(*new) =>
         {
             format!(
                 "{dead} has left {group:?} already; run `remove {}` if `members` still lists it, \

@@ -81,7 +81,7 @@ fn why_members_are_assumed(
     group: &Group,
     survey: &Survey,
 ) -> Option<String> {
-    if !group.protocol.is_byzantine() || KnownBug::AssumedMembersCount.is_back() {
+    if !group.protocol.is_byzantine() {
         return None;
     }
     let name = &group.name;

@@ -17,10 +17,7 @@ use super::{
     survey::{Survey, is_older},
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     group::hosted::Group,
     node::Shared,
 };
@@ -78,7 +75,7 @@ pub(super) fn next_step(
     let old = request.outgoing_member()?;
     let members = group.status().membership;
     let has_data = members.is_member(old) && !members.is_witness(old);
-    if !has_data || KnownBug::EventualNodeLeavesEarly.is_back() {
+    if !has_data {
         return None;
     }
     if members.is_joint() {

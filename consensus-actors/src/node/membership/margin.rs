@@ -5,7 +5,6 @@ use std::fmt;
 use consensus_core::{Members, Membership, NodeId, pbft::Keyring};
 
 use crate::{
-    base::known_bugs::KnownBug,
     group::hosted::Group,
     node::{Shared, regions::summary::describe_regions},
     storage::journal::DiskHealth,
@@ -36,7 +35,6 @@ impl Quorum {
         voters: &Members,
         is_up: &dyn Fn(NodeId) -> bool,
     ) -> Self {
-        let group = group.filter(|_| !KnownBug::MarginOfMajorities.is_back());
         let is_eventual = group.is_some_and(Group::is_eventual);
         // The quorums of an eventual group consist of the nodes that store its data.
         let counts = |voter: &NodeId| !(is_eventual && members.is_witness(*voter));
@@ -116,9 +114,6 @@ pub(super) fn weakest_region(
     outgoing: Option<NodeId>,
     incoming: Option<NodeId>,
 ) -> Option<(String, Quorum)> {
-    if KnownBug::MarginOfMajorities.is_back() {
-        return None;
-    }
     let list = describe_regions(node, None);
     let takers = list.nodes.iter().filter(|taker| taker.up && !taker.draining);
     let takers = Vec::from_iter(takers.filter_map(|taker| NodeId::new(taker.id)).chain(incoming));

@@ -12,5 +12,3 @@ pub(crate) mod new_node;
 pub(crate) mod request;
 pub(crate) mod survey;
 pub(super) mod turns;
-#[cfg(test)]
-mod wrong;

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use crate::{
     base::{
         error::{Code, Error, Result},
-        known_bugs::KnownBug,
         runtime,
     },
     net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
@@ -83,8 +82,7 @@ fn check_release(node: &Shared, info: &NodeInfo, address: &str) -> Result {
     let needs_epochs = node.identity.auth.is_some()
         || node.groups.all().values().any(|group| group.protocol.is_leaderless());
     // A node reports its version only as a member. Until then, its features tell.
-    let knows_framework = Feature::required_by(framework).all(|feature| info.has(feature))
-        || KnownBug::OutdatedNodeJoins.is_back();
+    let knows_framework = Feature::required_by(framework).all(|feature| info.has(feature));
     if !knows_framework
         || (has_directory && !info.has(Feature::Directory))
         || (needs_epochs && !info.has(Feature::Epochs))

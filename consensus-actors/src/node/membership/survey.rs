@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::request::MembershipRequest;
 use crate::{
-    base::{known_bugs::KnownBug, runtime},
+    base::runtime,
     config::table::ELECTION_TIMEOUT,
     group::{
         eventual::actor::{DataReport, ReportData},
@@ -78,7 +78,7 @@ impl Survey {
         // Under PBFT, a node without the keys in force is connected, but follows no primary.
         let is_left_out = group.protocol.is_byzantine() && !report.has_leader;
         // A stopped replica still votes, but a group of such replicas serves nothing.
-        let is_stopped = report.is_stopped && !KnownBug::StoppedReplicaCounts.is_back();
+        let is_stopped = report.is_stopped;
         is_left_out || is_stopped || report.data.as_ref().is_some_and(|data| !data.is_counted)
     }
 
@@ -95,9 +95,6 @@ impl Survey {
         node: &Shared,
         request: &MembershipRequest,
     ) -> Option<LackingGroup<'_>> {
-        if KnownBug::ChangeMissesGroup.is_back() {
-            return None;
-        }
         // Without a leader, a group that only a few nodes still host could never make the change.
         let lacking = self.groups_lacking(request, |report| report.has_leader);
         lacking.into_iter().find(|group| node.groups.find(group.name).is_none())
@@ -106,9 +103,6 @@ impl Survey {
     /// Returns a group of the node `here` in which no replica has made a change. A request misses a
     /// group that has not started on its node yet, unless the directory shows that it runs elsewhere.
     pub(super) fn missed_group(&self, here: NodeId, request: &MembershipRequest) -> Option<&str> {
-        if KnownBug::ChangeMissesLateGroup.is_back() {
-            return None;
-        }
         let change = request.change();
         let is_changed_anywhere = |name: &str| {
             let mut reports = self.answers.values().filter_map(|answer| answer.get(name));
@@ -152,9 +146,6 @@ impl Survey {
 /// Lets all members write to their disks, because an idle node does not notice a stall. They report
 /// the result with each frame that they send afterwards.
 pub(super) async fn probe_disks(node: &Shared) {
-    if KnownBug::IdleDiskUnprobed.is_back() {
-        return;
-    }
     let limit = STALLED_AFTER + node.settings.lock().get(&ELECTION_TIMEOUT);
     let probe = |member| async move {
         if member == node.id {
@@ -253,12 +244,5 @@ mod tests {
         }
         let changed = survey([&[1, 2, 3], before, before]);
         assert_eq!(changed.missed_group(node(3), &addition), None);
-    }
-
-    #[test]
-    #[should_panic(expected = "the group is not found")]
-    fn group_without_the_change_would_be_missed() {
-        KnownBug::put_back(Some(KnownBug::ChangeMissesLateGroup));
-        group_without_the_change_is_found();
     }
 }

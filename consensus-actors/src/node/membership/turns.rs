@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{request::MembershipRequest, survey::surveyed_peers};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     config::table::ELECTION_TIMEOUT,
     node::{
         Shared,
@@ -76,7 +76,7 @@ impl Drop for Turn<'_> {
 /// Returns a change other than `own` that this node or a peer has announced.
 async fn find_rival(node: &Shared, own: &str) -> Option<String> {
     // With keys, the owners' approvals order the changes, and a faulty node could invent a rival.
-    if node.identity.auth.is_some() || KnownBug::ChangesTakeNoTurns.is_back() {
+    if node.identity.auth.is_some() {
         return None;
     }
     let limit = node.settings.lock().get(&ELECTION_TIMEOUT);

@@ -34,7 +34,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         linger: settings.get(&REGIONS_LINGER),
     };
     let mut changes = directory.regions.changes.subscribe();
-    let mut driver = new_driver(limits);
+    let mut driver = Driver::new(limits);
     let mut has_sent = false;
     loop {
         directory.regions.pause(&mut changes, IDLE_PAUSE).await;
@@ -44,13 +44,13 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         let split_bytes = directory.regions.split_bytes(&settings);
         if split_bytes != limits.split_bytes {
             limits.split_bytes = split_bytes;
-            driver = new_driver(limits);
+            driver = Driver::new(limits);
         }
         let leads_directory =
             directory.status().is_some_and(|status| status.leader == Some(node.id));
         if !leads_directory {
             // The driver's timers would be outdated by the time that this node leads again.
-            driver = new_driver(limits);
+            driver = Driver::new(limits);
             continue;
         }
         // The local copy of the state may still lack the commands of the last round.
@@ -76,13 +76,6 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         // After a failure, a later round plans the same.
         directory.change_regions(commands).await.ok();
     }
-}
-
-fn new_driver(limits: Limits) -> Driver {
-    let driver = Driver::new(limits);
-    #[cfg(test)]
-    let driver = driver.with_mutant(crate::base::known_bugs::KnownBug::of_core());
-    driver
 }
 
 /// Starts a leadership transfer in the background and returns `None`, since that does not change

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::{BUSY_PAUSE, HostedRegion};
 use crate::{
-    base::{known_bugs::KnownBug, runtime, sync::lock},
+    base::{runtime, sync::lock},
     config::table::REGIONS_FREEZE_MAX,
     group::calls::call::Call,
     node::{Shared, directory::LocalDirectory},
@@ -41,8 +41,7 @@ pub(super) fn unfinished(region: &HostedRegion) -> Option<Plan> {
     // A split names the new region after its id.
     let (_, target_split_id) = root_of(&given.to);
     let is_merge = target_split_id != id;
-    let plan = Plan { id, source: region.id, target: given.to, span: given.span, is_merge };
-    (!KnownBug::HandOverNeedsDirectory.is_back()).then_some(plan)
+    Some(Plan { id, source: region.id, target: given.to, span: given.span, is_merge })
 }
 
 /// Returns the latest hand-over of a region, if this node must run it.

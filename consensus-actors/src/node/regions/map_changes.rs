@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{HostedRegion, sharded_families};
 use crate::{
-    base::{error::Result, known_bugs::KnownBug},
+    base::error::Result,
     config::table::ZONE,
     group::region::ShardedFamily,
     node::{Shared, data_directory::region_file::Splits, directory::LocalDirectory},
@@ -43,7 +43,7 @@ fn split<T: Serialize>(items: Vec<T>, bytes_max: usize) -> Vec<Vec<T>> {
     for item in items {
         let bytes = rmp_serde::to_vec_named(&item).expect("it has plain values").len();
         match parts.last_mut() {
-            Some(part) if bytes <= room || KnownBug::MapChangesUnsplit.is_back() => part.push(item),
+            Some(part) if bytes <= room => part.push(item),
             Some(_) | None => {
                 parts.push(vec![item]);
                 room = bytes_max;

@@ -10,10 +10,7 @@ use consensus_core::directory::Directory;
 use tokio::time::sleep;
 
 use super::IDLE_PAUSE;
-use crate::{
-    base::known_bugs::KnownBug,
-    node::{Shared, directory::LocalDirectory, peer_questions::Question},
-};
+use crate::node::{Shared, directory::LocalDirectory, peer_questions::Question};
 
 /// How long a peer may take to send its state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +29,6 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         if let Some((index, peer)) = most_advanced
             && own_index < index
             && directory.regions.has_families()
-            && !KnownBug::RegionsOnlyFromOwnDirectory.is_back()
         {
             let asked = node.questions.ask_within(peer, &Question::Directory, ANSWER_TIMEOUT);
             let answer: Option<(u64, Directory)> = asked.await;

@@ -126,11 +126,9 @@ fn known_splits(
 ) -> Splits {
     let mut splits = directory.regions.file().splits.clone();
     splits.add(&Splits::of_map(state.regions()));
-    if !KnownBug::RegionsOnlyFromOwnDirectory.is_back() {
-        for led in reports.values().flat_map(|report| report.led.values()) {
-            if let Some((_, owner)) = &led.owned {
-                splits.add_name(&owner.name);
-            }
+    for led in reports.values().flat_map(|report| report.led.values()) {
+        if let Some((_, owner)) = &led.owned {
+            splits.add_name(&owner.name);
         }
     }
     for plan in hosted.iter().filter_map(|region| hand_over::unfinished(region)) {

@@ -21,7 +21,7 @@ use twox_hash::XxHash3_64;
 
 use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionState, Regions, sharded_families};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     config::table::{BALANCE_LEADERS, PRIORITY},
     group::{
         hosted::Group,
@@ -218,7 +218,7 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
 /// Reports all replicas on disk as `behind` while one of them hangs. They share its volume, and the
 /// driver would otherwise make up for the lost leadership with one that hangs next.
 fn report_hanging_disk(node: &Shared, report: &mut Report) {
-    if !node.groups.has_hanging_replica() || KnownBug::HangingDiskTakesLeaders.is_back() {
+    if !node.groups.has_hanging_replica() {
         return;
     }
     for (name, group) in &node.groups.all() {

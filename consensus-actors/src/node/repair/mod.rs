@@ -25,10 +25,7 @@ use self::{
 };
 use crate::{
     answers::{Compared, DifferingKey, Repaired, StateVariant, numbers},
-    base::{
-        error::{Code, Error, Result},
-        known_bugs::KnownBug,
-    },
+    base::error::{Code, Error, Result},
     group::{calls::call::Call, hosted::Group},
     node::{
         Shared,
@@ -86,7 +83,7 @@ pub(crate) async fn check_whole_family(groups: &[Arc<Group>]) -> Result {
             None => spans.push(Span::default()),
         }
     }
-    if spans_by_root.into_values().all(covers_all_keys) || KnownBug::RepairMissesRegion.is_back() {
+    if spans_by_root.into_values().all(covers_all_keys) {
         return Ok(());
     }
     Err(Error::new(Code::Busy, "this node does not know all regions of the family yet; try again"))
@@ -219,13 +216,11 @@ impl Repair<'_> {
 
     fn check_tables(&self, differing: Option<String>) -> Result {
         match differing {
-            Some(table) if !KnownBug::RepairIgnoresTables.is_back() => {
-                Err(self.replicas.refusal(&format!(
-                    "differ in their {table}, and copying those could lose or repeat messages; \
+            Some(table) => Err(self.replicas.refusal(&format!(
+                "differ in their {table}, and copying those could lose or repeat messages; \
                      see docs/divergence.md#when-a-repair-is-refused"
-                )))
-            }
-            Some(_) | None => Ok(()),
+            ))),
+            None => Ok(()),
         }
     }
 }

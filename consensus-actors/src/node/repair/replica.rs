@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use crate::{
-    base::{json::to_value, known_bugs::KnownBug},
+    base::json::to_value,
     group::{
         hosted::{Group, HostedType},
         replica::ReplicaHost,
@@ -121,9 +121,7 @@ async fn resume(group: &Group, index: Index) -> Option<Answer> {
     }
     // Without a new snapshot, a restart would convert the old one and replay the log again. A
     // corrected program could then compute other states for the keys that were not replaced.
-    if !KnownBug::RepairTakesNoSnapshot.is_back()
-        && let Err(error) = group.take_snapshot().await
-    {
+    if let Err(error) = group.take_snapshot().await {
         return Some(Answer::Failed(error.to_string()));
     }
     let resumed = group.log.replica().ask(move |host| host.end_divergence(index)).await?;

@@ -21,7 +21,6 @@ use super::{
     read_parts, write_parts,
 };
 use crate::{
-    base::known_bugs::ArchiveBug,
     group::{hosted::HostedType, replica::spare::SpareCopies},
     storage::{
         journal::FileDisk,
@@ -41,7 +40,7 @@ const IN_MEMORY_CHUNKS_MAX: usize = 128;
 
 /// Refuses a program that is not one of `builds`. Without any, each program is allowed.
 pub(crate) fn check_build(builds: &[String], platform: &dyn Platform) -> io::Result<()> {
-    if builds.is_empty() || ArchiveBug::AnyBuildReplays.is_back() {
+    if builds.is_empty() {
         return Ok(());
     }
     let own = platform.program_hash()?;
@@ -274,7 +273,7 @@ fn check_digest(replica: &AnyReplica, kind: &HostedType, expected: &Report) -> i
     let found = kind.report_of(replica.machine(), expected.index, replica.effects().digest());
     // Digests of other types say nothing.
     let differs = found.is_some_and(|found| found.schema == expected.schema && found != *expected);
-    if differs && !ArchiveBug::DigestIgnored.is_back() {
+    if differs {
         return Err(io::Error::other(format!(
             "at index {} this program has another state than the old cluster had; use the program \
              that `backup list` names or an earlier point, or accept that with `backup restore \

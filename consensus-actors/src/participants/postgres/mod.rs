@@ -89,7 +89,7 @@ pub use crate::saga::postgres::Abort;
 use crate::{
     base::{
         error::{Code, Error as NodeError, Result as NodeResult},
-        postgres::{Limits, REFUSE_READ_ONLY_SERVER, SessionMode, StandbyMutant},
+        postgres::{Limits, REFUSE_READ_ONLY_SERVER, SessionMode},
         sync::lock,
     },
     group::calls::encoding::decode,
@@ -197,9 +197,7 @@ impl Participant {
         let is_lost =
             !is_ended && decision == Decision::Commit && !outcomes.is_committed(client, id).await?;
         // This also keeps a former primary from reporting the branches of its successor as lost.
-        if !StandbyMutant::RepeatUnconfirmed.is_back() {
-            outcomes.await_standbys(client).await?;
-        }
+        outcomes.await_standbys(client).await?;
         if is_lost {
             let confirmation = outcomes.confirmation(id);
             let error = Error::RolledBack { id, confirmation };

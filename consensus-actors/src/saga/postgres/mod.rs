@@ -64,8 +64,6 @@ mod tables;
 use std::time::Duration;
 
 use bytes::Bytes;
-#[cfg(feature = "mutants")]
-use consensus_core::saga::Mutant;
 use consensus_core::saga::{self as core, Admission, Answer, Op, Request, Retry};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
@@ -130,8 +128,6 @@ pub struct Barrier {
     tables: Tables,
     limits: Limits,
     isolation_level: IsolationLevel,
-    #[cfg(feature = "mutants")]
-    mutant: Option<Mutant>,
 }
 
 impl Default for Barrier {
@@ -148,13 +144,7 @@ impl Barrier {
     }
 
     fn with_tables(tables: Tables) -> Self {
-        Self {
-            tables,
-            limits: Limits::default(),
-            isolation_level: IsolationLevel::Serializable,
-            #[cfg(feature = "mutants")]
-            mutant: None,
-        }
+        Self { tables, limits: Limits::default(), isolation_level: IsolationLevel::Serializable }
     }
 
     /// Sets how long a transaction waits for a lock, 2 s by default. Choose less than the timeout
@@ -184,13 +174,6 @@ impl Barrier {
     pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
         self.isolation_level = level;
         self
-    }
-
-    /// Enables a known bug.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        Self { mutant: Some(mutant), ..self }
     }
 
     /// Creates the schema and the tables if they do not exist. Several services may do so at the
@@ -322,7 +305,7 @@ impl Barrier {
         );
         let row = row.map_err(|error| self.to_error(error))?;
         shielded.map_err(Error::Database)?;
-        let mut memory = self.load_barrier(of, core::Recalled { heard, row });
+        let mut memory = core::Barrier::recall(of, core::Recalled { heard, row });
         let output = match memory.admit(of) {
             Admission::Run(output) => output,
             Admission::Replay(answer) => {
@@ -403,15 +386,6 @@ impl Barrier {
         if let Err(error) = forgotten.await {
             tracing::debug!("cannot delete the rows of ended sagas yet: {error}");
         }
-    }
-
-    fn load_barrier(&self, of: Request, known: core::Recalled) -> core::Barrier {
-        let memory = core::Barrier::recall(of, known);
-        #[cfg(feature = "mutants")]
-        if let Some(mutant) = self.mutant {
-            return memory.with_mutant(mutant);
-        }
-        memory
     }
 
     /// Writes the new state of a step, and commits the transaction.

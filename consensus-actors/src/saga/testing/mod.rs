@@ -126,8 +126,7 @@ use super::{definition::SagaDefinition, listed::Saga};
 /// * Pauses between attempts take no time, and there are no deadlines. Steps have their timeouts,
 ///   measured by tokio's clock, and at most eight attempts.
 /// * There are at most [`RUNS_MAX`] runs of each kind.
-/// * Nothing happens concurrently. The simulator of sagas tests that
-///   (`consensus sim --protocol saga`), with its own participants.
+/// * Nothing happens concurrently. The simulation of a service tests that.
 #[must_use = "a test is run once this is awaited"]
 pub struct SagaTest<S> {
     input: S,

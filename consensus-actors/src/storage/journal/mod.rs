@@ -63,7 +63,7 @@ use tokio::{sync::oneshot, time::Instant};
 use writer::Writer;
 
 use crate::{
-    base::{abort::AbortOnPanic, known_bugs::KnownBug, sync::lock},
+    base::{abort::AbortOnPanic, sync::lock},
     config::constants::directory_id,
     surroundings::{DiskPath, Thread},
 };
@@ -318,7 +318,7 @@ impl JournalActor {
         let Some(segments_then) = self.segments_at_request.get(&group) else { return true };
         // The records with which the group answers a request must not cause the next one.
         let kept = self.groups.get(&group).map_or(0, |holder| holder.segments_kept());
-        segments > segments_then + 2 * kept && !KnownBug::RoomRequestedOnce.is_back()
+        segments > segments_then + 2 * kept
     }
 
     fn request_room(&mut self, group: GroupId, segments: usize) {
@@ -335,8 +335,7 @@ impl JournalActor {
     }
 
     fn park(&mut self, group: GroupId) {
-        let open_place = self.parking_place.as_ref().filter(|place| (place.is_open)());
-        match open_place.filter(|_| !KnownBug::UnhostedGroupKeepsJournal.is_back()) {
+        match self.parking_place.as_ref().filter(|place| (place.is_open)()) {
             Some(place) => _ = self.writer.park(group, place),
             None => tracing::warn!(
                 ?group,
@@ -477,7 +476,7 @@ impl Handler<Probe> for JournalActor {
             Err(error) => error.kind() == std::io::ErrorKind::ReadOnlyFilesystem,
         };
         // A broken disk counts as stalled until the journal itself has written to it.
-        if !is_broken || KnownBug::FailedProbeCounts.is_back() {
+        if !is_broken {
             *lock(&self.shared.waiting_since) = None;
             done.send(()).ok();
         }

@@ -12,10 +12,7 @@ use tokio::{sync::oneshot, time::sleep};
 use super::{
     Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Probe, Register, SharedJournal,
 };
-use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
-    surroundings::DiskPath,
-};
+use crate::{base::sync::lock, surroundings::DiskPath};
 
 /// A disk stalls if records wait for longer than this. A disk that is only busy stays far below it.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(3);
@@ -93,7 +90,7 @@ impl Records {
         let Self::Durable { shared, .. } = self else { return 0 };
         let milliseconds = shared.sync_time_ms.load(Ordering::Relaxed);
         let is_slow = milliseconds > 0 && !lock(&shared.sync_time).is_outdated();
-        if is_slow && !KnownBug::SyncTimeUnreported.is_back() { milliseconds } else { 0 }
+        if is_slow { milliseconds } else { 0 }
     }
 
     pub(crate) fn disk_health(&self) -> DiskHealth {
@@ -102,8 +99,7 @@ impl Records {
             return DiskHealth::Full;
         }
         let waiting_since = *lock(&shared.waiting_since);
-        let is_stalled = waiting_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER)
-            && !KnownBug::StalledDiskCounts.is_back();
+        let is_stalled = waiting_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER);
         if is_stalled { DiskHealth::Stalled } else { DiskHealth::Writable }
     }
 

@@ -195,8 +195,6 @@ fn requests_to_a_late_group() -> usize {
 #[test]
 fn request_for_room_is_repeated() {
     assert_eq!(requests_to_a_late_group(), 3);
-    KnownBug::put_back(Some(KnownBug::RoomRequestedOnce));
-    assert_eq!(requests_to_a_late_group(), 0);
 }
 
 // Goal: a journal that uses many files, each prepared while the previous one is written, contains
@@ -263,6 +261,4 @@ fn failed_probe_counts_as_a_stall() {
     };
     assert_eq!(health_with("/dev/full"), DiskHealth::Writable);
     assert_eq!(health_with("/dev/null"), DiskHealth::Stalled);
-    KnownBug::put_back(Some(KnownBug::FailedProbeCounts));
-    assert_eq!(health_with("/dev/null"), DiskHealth::Writable);
 }

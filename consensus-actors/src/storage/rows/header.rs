@@ -20,7 +20,7 @@ use consensus_core::GroupId;
 use twox_hash::XxHash3_64;
 
 use super::RowError;
-use crate::{base::known_bugs::KnownBug, surroundings::disk::File};
+use crate::surroundings::disk::File;
 
 /// A crash does not tear a sector.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -86,7 +86,7 @@ impl Owner {
         rest.copy_to_slice(&mut cluster);
         let directory = DirectoryId { cluster, incarnation: rest.get_u128_le() };
         let storage = GroupId(rest.get_u64_le());
-        if (Self { directory, storage }) == *self || KnownBug::ForeignRowsServed.is_back() {
+        if (Self { directory, storage }) == *self {
             return Ok(Some(rest.to_vec()));
         }
         let owner = if directory == self.directory {

@@ -14,19 +14,13 @@ use std::{
 use bytes::Bytes;
 use consensus_core::rows::{Order, ReadFailure, Row, Rows};
 
-#[cfg(test)]
-use super::wrong;
 use super::{
     Changes, Commit, LayerRange, Prefetcher, ReplicaFile, RowError, RowView, Share,
     budget::row_bytes,
     engine::{Cache, RowFile},
     invariants::check_page,
 };
-use crate::base::{
-    invariants::assert_if_simulated,
-    known_bugs::{KnownBug, mutant},
-    sync::lock,
-};
+use crate::base::{invariants::assert_if_simulated, known_bugs::KnownBug, sync::lock};
 
 /// A page of rows ends once it has so many bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -127,7 +121,6 @@ impl LayeredRows {
         assert_if_simulated(self, || layers.check_commit_has_begun());
         layers.frozen.pop_front();
         layers.view = Some(Arc::new(view));
-        mutant! { wrong::drops_new_changes(layers) }
     }
 
     pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
@@ -366,7 +359,6 @@ fn merge(
         });
         let Some((place, _)) = next else { break };
         let (key, value) = layers[place].next().expect("it was peeked at");
-        mutant! { if wrong::ignores_deletion(value.as_ref()) { continue } }
         for older in &mut layers[place + 1..] {
             older.next_if(|(older_key, _)| *older_key == key);
         }

@@ -24,8 +24,6 @@ mod layers;
 mod prefetch;
 mod replica_file;
 mod rewrite;
-#[cfg(test)]
-mod wrong;
 
 use std::collections::BTreeMap;
 

@@ -26,7 +26,7 @@ use super::{
     engine::RowFile, rewrite::Rewrite,
 };
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     storage::{
         group_files::{chained_marker, rows_directory, snapshot_directory},
         journal::{FileDisk, is_full},
@@ -313,7 +313,7 @@ impl ReplicaFile {
 
     fn check_format(&self, view: &RowView) -> Result<(), RowError> {
         let is_unexpected = view.row_bytes().is_none() && self.chained_marker.exists();
-        if is_unexpected && !KnownBug::ForeignRowsServed.is_back() {
+        if is_unexpected {
             let owner = "a node of release 0.1.3; mount the right volume, or move that file away";
             return Err(RowError::Foreign(owner.to_owned()));
         }
@@ -396,7 +396,7 @@ impl ReplicaFile {
         self.is_unreadable.fetch_or(is_unreadable, Relaxed);
         let may_be_intact = self.is_unreadable.load(Relaxed)
             || matches!(check_not_foreign(&self.directory, self.owner), Err(RowError::Foreign(_)));
-        if may_be_intact || KnownBug::DamagedFileKept.is_back() {
+        if may_be_intact {
             return;
         }
         let renamed = self.path().rename_to(&self.path_of_damaged());

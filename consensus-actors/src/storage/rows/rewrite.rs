@@ -7,7 +7,6 @@
 use consensus_core::rows::Order;
 
 use super::{Changes, Commit, RowError, RowView, budget::row_bytes, engine::RowFile};
-use crate::base::known_bugs::KnownBug;
 
 /// No table has the number 255.
 const END_OF_KEYS: &[u8] = &[u8::MAX];
@@ -37,9 +36,6 @@ impl Rewrite {
         changes: &Changes,
         kind: Commit,
     ) -> Result<(), RowError> {
-        if KnownBug::RewriteMissesCommit.is_back() {
-            return Ok(());
-        }
         self.target.commit(changes, kind)
     }
 
@@ -62,9 +58,7 @@ impl Rewrite {
             rows.insert(key, value);
         }
         // A failed read looks like the end of the rows.
-        if !KnownBug::RewriteIgnoresDamage.is_back() {
-            source.check()?;
-        }
+        source.check()?;
         self.target.add_to_checkpoint(&rows)?;
         Ok(is_last)
     }

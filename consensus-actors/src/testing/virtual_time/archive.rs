@@ -14,10 +14,7 @@ use consensus_core::{
 
 use super::{name_list::NameList, platform::paused};
 use crate::{
-    base::{
-        known_bugs::{ErasureBug, KnownBug},
-        sync::lock,
-    },
+    base::sync::lock,
     group::hosted::HostedType,
     storage::snapshots::{
         Archive, EraseBefore, OnRestored, Open, Reports, Restore, SnapshotFailure, SnapshotJob,
@@ -101,18 +98,4 @@ fn snapshot_stays_while_it_is_read() {
         prune().await.unwrap();
         assert_eq!(*lock(&listed.0), [3]);
     });
-}
-
-#[test]
-#[should_panic(expected = "the replica stops")]
-fn replica_would_stop_if_its_snapshot_were_pruned() {
-    KnownBug::put_back(Some(KnownBug::SnapshotPrunedWhileRead));
-    snapshot_stays_while_it_is_read();
-}
-
-#[test]
-#[should_panic(expected = "a snapshot in use is erased")]
-fn erasure_would_remove_a_snapshot_in_use() {
-    KnownBug::put_back(Some(KnownBug::OfErasure(ErasureBug::UsedSnapshotRemoved)));
-    snapshot_stays_while_it_is_read();
 }

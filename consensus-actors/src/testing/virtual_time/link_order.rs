@@ -19,7 +19,6 @@ use super::{
 use crate::{
     base::{
         clock::{MachineTimeSource, NodeClock},
-        known_bugs::KnownBug,
         sync::lock,
     },
     net::transport::{
@@ -236,11 +235,4 @@ fn new_peer_does_not_use_up_the_port_during_a_stall() {
         sleep(Duration::from_secs(1)).await;
         assert_eq!(*lock(&senders.0), [3], "only the known peer gets through");
     });
-}
-
-#[test]
-#[should_panic(expected = "only the known peer gets through")]
-fn abandoned_greetings_would_use_up_the_port() {
-    KnownBug::put_back(Some(KnownBug::GreetingOutlastsCaller));
-    new_peer_does_not_use_up_the_port_during_a_stall();
 }

@@ -7,13 +7,8 @@
 
 use consensus_core::{GroupId, NodeId};
 
-use crate::base::known_bugs::KnownBug;
-
 /// Returns the `home` that a service gets for a branch of `voter`.
 pub(crate) fn with_voter(home: GroupId, voter: NodeId) -> GroupId {
-    if KnownBug::AnyNodeAbortsBranch.is_back() {
-        return home;
-    }
     GroupId(home.0 ^ GroupId::named(&format!("/voter/{}", voter.number())).0)
 }
 

@@ -24,9 +24,9 @@ impl Records {
     }
 
     /// Returns the record that must be durable before a message that depends on it is sent; `None`
-    /// if there is none, or if a known bug does not wait.
-    pub(super) fn awaited(&self, skips_durability: bool) -> Option<Token> {
-        Some(self.last).filter(|token| *token > Token::default() && !skips_durability)
+    /// if there is none.
+    pub(super) fn awaited(&self) -> Option<Token> {
+        Some(self.last).filter(|token| *token > Token::default())
     }
 
     /// Deletes the records that the last one replaces, once it is durable.

@@ -14,9 +14,7 @@ use bytes::Bytes;
 use super::hosted_message::{IDS_MAX, Message, Record};
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{Decode, Encode},
-        node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
         time::Time,
     },
@@ -159,7 +157,6 @@ pub struct Transactions<R: CommitRole> {
     /// The callers of `Begin` that have no answer yet.
     callers: BTreeMap<Ticket, TransactionId>,
     stage: Stage,
-    pub(crate) node_bugs: Bugs<NodeMutant>,
 }
 
 /// Whether the acceptors are still in use.
@@ -286,9 +283,7 @@ impl<R: CommitRole> Transactions<R> {
                 }
                 // After a restart, the journal may have only records of deleted transactions. Then
                 // nothing was written, so no `Persisted` will release them.
-                if !self.node_bugs.has(NodeMutant::IdleCommitKeepsJournal)
-                    && let Some(before) = self.instances.compact()
-                {
+                if let Some(before) = self.instances.compact() {
                     out.push(Effect::Compact { before });
                 }
             }
@@ -530,7 +525,6 @@ impl<R: CommitRole> Process for Transactions<R> {
             question_at,
             callers,
             stage,
-            node_bugs: Bugs::default(),
         })
     }
 

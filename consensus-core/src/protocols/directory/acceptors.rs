@@ -14,17 +14,12 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Command, Mutant,
     votes::{self, Votes},
 };
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        msgpack::read_value,
-    },
+    base::{bug_switch::Bugs, msgpack::read_value},
     contract::membership::voters::{Members, NodeId},
     protocols::single_decree::fast_paxos::{Kind, Quorums},
     state::transaction::TransactionId,
@@ -131,7 +126,7 @@ impl Acceptors {
     /// Takes a part of a report. Once enough reports are complete, `next` becomes the present set.
     pub(super) fn on_report(&mut self, part: ReportPart, next: &Members, bugs: Bugs<Mutant>) {
         let node = part.node;
-        let is_of_this_set = part.set == self.number || bugs.has(Mutant::OldReportCounted);
+        let is_of_this_set = part.set == self.number;
         let is_awaited = self.awaited().any(|awaited| awaited == node);
         if !is_of_this_set || !is_awaited {
             return;
@@ -184,7 +179,6 @@ impl Acceptors {
             outside = outside.max(2 * (acceptors - fast_quorum));
         }
         let needed = outside + 1;
-        mutant! { let needed = wrong::too_few_sealed(bugs, needed) }
         needed
     }
 

@@ -52,6 +52,6 @@ impl Founding {
 
     /// Returns whether this node copies the first members that a peer has.
     pub fn copies_from(&self, peer: NodeId) -> bool {
-        self.view.is_member(peer) || self.bugs.has(Mutant::CopiedFromRemoved)
+        self.view.is_member(peer)
     }
 }

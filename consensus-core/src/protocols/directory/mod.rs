@@ -35,10 +35,7 @@ pub use votes::{CommitVote, DecisionVote, Rank, Votes, Voting, pick_values};
 
 use super::regions::{self, RegionMap};
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        interface::Interface,
-    },
+    base::{bug_switch::Bugs, interface::Interface},
     contract::{
         membership::{
             Membership, Parts,
@@ -253,7 +250,6 @@ impl Directory {
             if self.regions.regions.contains_key(&group) {
                 continue;
             }
-            mutant! { wrong::origin_replaced(self, group) }
             let members =
                 if has_witnesses { self.members.clone() } else { without_witnesses(&self.members) };
             self.groups.entry(group).or_insert(Origin::Members(members));

@@ -5,7 +5,6 @@ use super::wrong;
 use super::{
     instance::{Ballot, Batch, Footprint, Id, Phase, Rank, Value, Vector, Vote},
     message::{Body, Fact, Reply, Request},
-    mutant::Mutant,
     state::{Out, State},
 };
 use crate::base::bug_switch::mutant;
@@ -23,14 +22,12 @@ impl State {
         out: &mut Out,
     ) {
         let promised = self.instances.vote(id).ballot;
-        let is_forgotten =
-            self.has_bug(Mutant::DroppedInstanceUnknown) && self.instances.floor.covers(id);
-        if self.instances.committed.contains(id) && !is_forgotten {
+        if self.instances.committed.contains(id) {
             // For a dropped instance there is no answer. Heartbeats lead the sender to a snapshot.
             self.send_commit(from, id, out);
             return;
         }
-        if ballot < promised && !self.has_bug(Mutant::LowerBallotAccepted) {
+        if ballot < promised {
             self.send(from, Body::Reply(id, promised, Reply::Refused), out);
             return;
         }
@@ -97,11 +94,7 @@ impl State {
 
     /// Returns the instances that may interfere with a footprint. Any dropped one may.
     pub(super) fn interfering(&self, footprint: Footprint) -> Vector {
-        let mut interfering = self.instances.interfering(footprint);
-        if !self.has_bug(Mutant::DroppedInstancesIndependent) {
-            interfering = interfering.union(self.instances.floor);
-        }
-        interfering
+        self.instances.interfering(footprint).union(self.instances.floor)
     }
 
     /// Finds the rivals of `id`: the instances that interfere with its `value`, where neither
@@ -116,7 +109,7 @@ impl State {
         let base = &self.snapshots.base;
         let omits_barrier = base.barrier.is_some_and(|barrier| !value.dependencies.covers(barrier));
         let is_barrier_rival = omits_barrier && !base.executed.contains(id);
-        if is_barrier_rival && !self.has_bug(Mutant::DroppedInstancesValid) {
+        if is_barrier_rival {
             return None;
         }
 

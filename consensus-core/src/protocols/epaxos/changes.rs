@@ -4,8 +4,6 @@
 //! snapshot (`epochs.rs`). So the node that takes the request first runs a *trial*: it asks all
 //! voters to save a snapshot while the group still serves.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     VOTERS_MAX,
     instance::{Id, Rank},
@@ -14,7 +12,6 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::mutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
     },
@@ -137,7 +134,6 @@ impl State {
 
         // The trial is due at once, so `review_change` asks the voters in this step.
         let stage = Stage::Trial(Trial { has_saved: SortedMap::new(), ask_at: self.now });
-        mutant! { let stage = wrong::stop_without_trial(self, stage) }
         self.changes.own = Some(OwnChange { next_members, stage });
         Ok(ChangeProgress::UnderWay)
     }

@@ -141,7 +141,7 @@ impl State {
     pub(super) fn yield_to(&mut self, id: Id, ballot: Ballot) {
         let is_lower =
             self.attempts.running.get(&id).is_some_and(|attempt| attempt.ballot < ballot);
-        if is_lower && !self.has_bug(Mutant::FastAfterRecover) {
+        if is_lower {
             self.attempts.running.remove(&id);
         }
         // `is_abandoned` leaves the other node time to finish, counted from now.
@@ -207,7 +207,6 @@ impl State {
         self.write_commit(id, dependencies, None, out);
         // The commands are left out, since the requests of this ballot have carried them.
         self.broadcast(&Body::Commit(id, dependencies, None), out);
-        mutant! { if wrong::commit_not_durable(self, id) { return } }
         // `on_persisted` passes it to the executor when this record is durable.
         self.deciding.push_back((self.persisting, id));
     }

@@ -18,18 +18,14 @@ use std::mem;
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     VOTERS_MAX,
     instance::Rank,
     message::{Body, Fact, Message},
-    mutant::Mutant,
     state::{LastBarrier, Out, State},
 };
 use crate::{
     base::{
-        bug_switch::mutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
     },
@@ -126,7 +122,7 @@ impl State {
     /// Such a release saves nothing until the group is raised, and a stopped group cannot be
     /// raised.
     pub(super) fn needs_seal_of_peer(&self) -> bool {
-        self.lacks_seal() && self.snapshots.has_failed && !self.has_bug(Mutant::SealNotFetched)
+        self.lacks_seal() && self.snapshots.has_failed
     }
 
     /// Returns the peers that are up, and have a snapshot at the stop.
@@ -149,7 +145,6 @@ impl State {
         let Some(next_members) = &self.next_members else { return };
         let sealed = self.epoch_progress.sealed.len() + usize::from(self.has_sealed());
         let needed = self.config.quorum();
-        mutant! { let needed = wrong::seal_of_one(self, needed) }
         if sealed >= needed {
             let members = self.config.members().next_toward(next_members);
             let number = self.config.epoch.number + 1;
@@ -172,11 +167,9 @@ impl State {
             // The host has this state, even if it has not been saved yet.
             self.continue_after_stop();
         }
-        if !self.has_bug(Mutant::SwitchNotRecorded) {
-            // All votes of the new epoch follow this record in the journal, and wait for the disk.
-            let record = self.persist(Fact::Switch(epoch, self.snapshots.base.clone()), out);
-            self.snapshots.record = Some(record);
-        }
+        // All votes of the new epoch follow this record in the journal, and wait for the disk.
+        let record = self.persist(Fact::Switch(epoch, self.snapshots.base.clone()), out);
+        self.snapshots.record = Some(record);
         // The first announcements and heartbeats leave at once, because callers are waiting.
         self.on_tick(out);
     }
@@ -231,7 +224,7 @@ impl State {
         out: &mut Out,
     ) -> Option<Rank> {
         let epoch = self.config.epoch.number;
-        if message.epoch != epoch && !self.has_bug(Mutant::OtherEpochCounts) {
+        if message.epoch != epoch {
             // Only heartbeats are answered, which limits the rate.
             if message.epoch < epoch && matches!(*message.body, Body::Heartbeat(_)) {
                 self.announce_to(from, out);
@@ -283,7 +276,7 @@ impl State {
         let peers =
             self.epoch_progress.holders.keys().filter(|peer| **peer < self.config.count()).count();
         let voters = peers + usize::from(self.config.is_voter() && self.holds_snapshot());
-        let is_safe = voters >= self.config.quorum() || self.has_bug(Mutant::JointPhaseSkipped);
+        let is_safe = voters >= self.config.quorum();
         if self.config.members().is_joint() && is_safe {
             self.end_joint_phase(out);
         }

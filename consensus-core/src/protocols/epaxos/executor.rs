@@ -253,10 +253,8 @@ impl Executor {
     /// Any fixed order is right, since all of these commands were in flight together (EPX-P07).
     /// Barriers come last, so that a snapshot has whole components.
     fn finish(&mut self, mut component: Vec<Id>) -> Vec<Id> {
-        if !self.bugs.has(Mutant::ComponentUnsorted) {
-            let footprint_of = |id: &Id| self.pending.get(id).map(|pending| pending.footprint);
-            component.sort_unstable_by_key(|id| (footprint_of(id), *id));
-        }
+        let footprint_of = |id: &Id| self.pending.get(id).map(|pending| pending.footprint);
+        component.sort_unstable_by_key(|id| (footprint_of(id), *id));
         for id in &component {
             self.remove(*id);
         }

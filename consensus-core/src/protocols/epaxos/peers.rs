@@ -1,15 +1,12 @@
 //! Heartbeats: which peers are up, what they have committed, and where calls go.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     instance::{Rank, Vector},
     message::{Body, Heartbeat},
-    mutant::Mutant,
     state::{Out, State},
 };
 use crate::{
-    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Effect, Token},
@@ -191,7 +188,6 @@ impl State {
                 Some(UnsyncedCommits { token: self.persisting, committed, since: self.now });
         }
         let needed = self.config.quorum();
-        mutant! { let needed = wrong::dropped_without_quorum(self, needed) }
         self.peers.settled = self.peers.settled.union(self.committed_on(needed));
     }
 
@@ -213,7 +209,7 @@ impl State {
 
         let me = self.config.log.id;
         let first_reachable = match self.peers.own_heartbeat.first_serving {
-            _ if self.awaits_next_epoch() => None,
+            _ if self.has_reached_stop() => None,
             Some(rank) => self.config.node(rank),
             // If no node serves, this one still answers reads, and says why it refuses commands.
             None if is_in_quorum && !self.snapshots.is_lost => Some(me),
@@ -223,11 +219,6 @@ impl State {
 
         let route = if self.peers.own_heartbeat.serves { Some(me) } else { first_reachable };
         self.set_route(route, out);
-    }
-
-    /// Tells whether calls must wait, because this epoch has stopped.
-    fn awaits_next_epoch(&self) -> bool {
-        self.has_reached_stop() && !self.has_bug(Mutant::ReadAfterStop)
     }
 
     pub(super) fn set_route(&mut self, route: Option<NodeId>, out: &mut Out) {
@@ -248,11 +239,10 @@ impl State {
     /// peer learns that its messages do not arrive.
     fn update_heartbeat(&mut self, is_in_quorum: bool, out: &mut Out) {
         let commits = is_in_quorum && !self.is_full && !self.is_behind && !self.disk_stalls();
-        let lags = self.is_catching_up()
-            && !self.config.log.node_bugs().has(NodeMutant::LaggingNodeServes);
+        let lags = self.is_catching_up();
         let serves = commits
             && !lags
-            && !self.awaits_next_epoch()
+            && !self.has_reached_stop()
             && !self.snapshots.is_lost
             && !self.peers.has_resigned
             && !self.peers.is_stopped;

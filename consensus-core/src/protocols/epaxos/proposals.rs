@@ -11,7 +11,6 @@ use bytes::Bytes;
 use super::{
     instance::{Ballot, Batch, Footprint, Id, Value},
     message::Request,
-    mutant::Mutant,
     state::{Out, State},
 };
 use crate::{
@@ -99,9 +98,7 @@ impl State {
             self.proposals.due.push(Footprint::All);
         }
         for footprint in std::mem::take(&mut self.proposals.due) {
-            let may_overlap =
-                self.has_bug(Mutant::OwnInstancesOverlap) && self.proposals.proposed.is_empty();
-            if self.executor.has_pending(footprint, self.config.me) && !may_overlap {
+            if self.executor.has_pending(footprint, self.config.me) {
                 // The footprint becomes due again when the pending instance ends.
                 continue;
             }

@@ -6,8 +6,6 @@
 
 use std::collections::BTreeMap;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     EPaxos,
     instance::{Footprint, Rank, Vector},
@@ -15,7 +13,7 @@ use super::{
     state::{Out, State},
 };
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedSet, time::Time},
+    base::{sorted::SortedSet, time::Time},
     contract::{
         error::SubmitError,
         membership::voters::NodeId,
@@ -146,7 +144,6 @@ impl State {
     /// quorum of answers, the reads begin to wait for the execution of those instances.
     pub(super) fn on_read_reply(&mut self, from: Rank, number: u64, vectors: &[Vector]) {
         let needed = self.config.quorum();
-        mutant! { let needed = wrong::read_without_quorum(self, needed) }
         let Some(request) = self.reads.asking.get_mut(&number) else { return };
         if request.groups.len() != vectors.len() {
             return;

@@ -108,7 +108,6 @@ impl State {
             votes: fast_votes.clone().count(),
         };
         let votes_needed = self.votes_min();
-        mutant! { let votes_needed = wrong::fast_votes_missed(self, votes_needed) }
         // An owner that had taken the fast path would have answered with its commit, not a vote.
         let may_be_fast =
             validation.votes >= votes_needed && !validation.quorum.contains(&id.owner);
@@ -155,10 +154,9 @@ impl State {
                 has_open_rival |= self.instances.vote(*rival).phase != Phase::Committed;
             }
         }
-        mutant! { is_invalid |= wrong::open_instance_invalidates(self, has_open_rival) }
         if is_invalid {
             self.ask_to_accept(id, attempt.ballot, None, out);
-        } else if !has_open_rival || self.has_bug(Mutant::OpenInstanceIgnored) {
+        } else if !has_open_rival {
             self.ask_to_accept(id, attempt.ballot, Some(value.clone()), out);
         } else if self.attempts.waiting.insert(id) {
             // The recovery of a rival may in turn wait for this instance, here or on a peer.
@@ -177,12 +175,10 @@ impl State {
             && vote.dependencies.is_some_and(|dependencies| !dependencies.covers(id));
         // If the recovery has found only the minimum of votes for `id`, a fast quorum needed every
         // node that did not answer it. That would include the rival's owner.
-        let has_owner_in_fast_quorum = validation.votes == self.votes_min()
-            && !validation.quorum.contains(&rival.owner)
-            && !self.has_bug(Mutant::SilentOwnerAwaited);
+        let has_owner_in_fast_quorum =
+            validation.votes == self.votes_min() && !validation.quorum.contains(&rival.owner);
         // So many nodes have pre-accepted the rival unchanged that each fast quorum has one.
-        let has_voter_in_fast_quorum =
-            self.attempts.widely_voted.contains(&rival) && !self.has_bug(Mutant::WaitingIgnored);
+        let has_voter_in_fast_quorum = self.attempts.widely_voted.contains(&rival);
         is_committed_without_id || has_owner_in_fast_quorum || has_voter_in_fast_quorum
     }
 

@@ -7,7 +7,6 @@
 use super::{
     instance::{Rank, Vector},
     message::{Body, Checkpoint, Fact},
-    mutant::Mutant,
     state::{Out, State},
 };
 use crate::{
@@ -307,8 +306,7 @@ impl State {
         let Some(saved) = &self.snapshots.saved else { return };
         // Pruning keeps the files with the highest indexes. While an unusable file is ahead of this
         // node's snapshot, it could delete a newly saved one, so it is put off.
-        let is_latest_file = saved.id.index >= self.snapshots.latest_file;
-        if is_latest_file || self.has_bug(Mutant::PrunedBeforeLaterFile) {
+        if saved.id.index >= self.snapshots.latest_file {
             let being_sent = self.snapshots.sending.values().map(|transfer| transfer.id);
             let used = being_sent.chain([saved.id]).collect();
             out.push(Effect::Snapshot(Order::Prune { used }));

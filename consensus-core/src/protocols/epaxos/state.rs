@@ -2,8 +2,6 @@
 
 use std::{collections::VecDeque, error::Error, time::Duration};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Control, EPaxos, Message, Record, VOTERS_MAX,
     catching_up::CatchUp,
@@ -20,10 +18,7 @@ use super::{
     snapshots::Snapshots,
 };
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        time::Time,
-    },
+    base::{bug_switch::Bugs, time::Time},
     contract::{
         error::{RecoverError, SubmitError},
         log::{Decided, Index},
@@ -432,9 +427,7 @@ impl State {
             body,
             Body::Request(..) | Body::Reply(..) | Body::Commit(..) | Body::FetchReply
         );
-        let must_wait = is_about_instances
-            && self.persisting > self.durable
-            && !self.has_bug(Mutant::VoteNotDurable);
+        let must_wait = is_about_instances && self.persisting > self.durable;
         out.push(Effect::Send {
             to: Address { node, seat: RoleId::ONLY },
             message: Message { epoch: self.config.epoch.number, body: body.into() },
@@ -461,7 +454,6 @@ impl State {
         self.instances.highest = self.instances.highest.union(self.executed.highest());
 
         let bugs = self.config.bugs;
-        mutant! { let bugs = wrong::bugs_of_executor(self, bugs) }
         self.executor = Executor::new(self.executed.clone(), bugs);
 
         // Own commits that are not durable yet are skipped. `on_persisted` passes them on later.
@@ -492,7 +484,6 @@ impl State {
             Some(dependencies) => self.executor.commit(id, dependencies),
             // Replicas learn of a Nop at different points, so it gets no index.
             None => {
-                mutant! { wrong::nop_numbered(self) }
                 self.executor.remove(id);
                 self.executed.insert(id);
                 self.propose_again(id);
@@ -511,7 +502,7 @@ impl State {
             return;
         }
         for component in self.executor.take_components() {
-            if self.has_reached_stop() && !self.has_bug(Mutant::ExecutedAfterStop) {
+            if self.has_reached_stop() {
                 return;
             }
             let mut decided = Vec::new();
@@ -551,7 +542,6 @@ impl State {
         }
         // Of two stops in one component, the first counts. It is the same one on all replicas.
         let may_stop = self.next_members.is_none();
-        mutant! { let may_stop = may_stop || wrong::own_stop_wins(self, id) }
         if let Some(next_members) = &batch.next_members
             && may_stop
             && Epoch::can_run_with(next_members)
@@ -572,12 +562,12 @@ impl State {
     /// A barrier is ordered with every command, so all replicas have the same state there. Between
     /// barriers, they may execute the commands of different keys in different orders.
     fn use_barrier(&mut self, out: &mut Out) {
-        if self.is_at_barrier() || self.has_bug(Mutant::ScanBetweenBarriers) {
+        if self.is_at_barrier() {
             for ticket in self.reads.at_barrier.drain(..) {
                 out.push(Effect::ReadReady { ticket, at: self.index });
             }
         }
-        if self.is_at_barrier() || self.has_bug(Mutant::SnapshotBetweenBarriers) {
+        if self.is_at_barrier() {
             self.take_wanted_snapshot(out);
         }
     }

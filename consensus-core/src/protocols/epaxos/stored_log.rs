@@ -15,7 +15,7 @@ use super::{
     state::{Out, State},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::time::Time,
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -138,8 +138,7 @@ fn voters_of_epoch(number: u64, logs: &[&mut StoredLog], blank_nodes: &[NodeId])
 /// voter. Returns `None` without a quorum, since a recovery could then contradict a lost commit.
 fn commit_open_instances(mut voters: Vec<State>) -> Option<State> {
     let config = &voters.first()?.config;
-    let is_skipped = config.log.node_bugs().has(NodeMutant::OpenInstancesDropped);
-    if voters.len() < config.quorum() || is_skipped {
+    if voters.len() < config.quorum() {
         return None;
     }
     share_newest_snapshot(&mut voters);

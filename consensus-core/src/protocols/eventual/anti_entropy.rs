@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     completeness::Claim,
     host::Effect,
@@ -19,14 +17,7 @@ use super::{
     rounds::Pulled,
     store::{Branch, Subtree},
 };
-use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        time::Time,
-    },
-    contract::membership::voters::NodeId,
-    state::dot::Writer,
-};
+use crate::{base::time::Time, contract::membership::voters::NodeId, state::dot::Writer};
 
 /// The maximum number of branches in a request.
 const BRANCHES_MAX: usize = 64;
@@ -56,10 +47,8 @@ impl Pull {
     }
 
     /// Drops the claim if the peer has restarted, and so may have lost some of its records.
-    fn check_process(&mut self, process: Option<Writer>, bugs: Bugs<Mutant>) {
-        if !bugs.has(Mutant::PullOfTwoProcesses) {
-            self.claim.take_if(|claim| Some(claim.process) != process);
-        }
+    fn check_process(&mut self, process: Option<Writer>) {
+        self.claim.take_if(|claim| Some(claim.process) != process);
     }
 }
 
@@ -133,9 +122,8 @@ impl Replica {
         id: RequestId,
         process: Option<Writer>,
     ) {
-        let bugs = self.config.bugs;
         if let Some(pull) = self.pull_awaiting(from, id) {
-            pull.check_process(process, bugs);
+            pull.check_process(process);
         }
     }
 
@@ -148,14 +136,13 @@ impl Replica {
         claim: Option<Claim>,
         out: &mut Vec<Effect>,
     ) {
-        mutant! { wrong::claim_counts_before_pull(self, claim.as_ref()) }
         let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.awaits(id)) else { return };
         if pull.source.is_none() {
             // The claim in the peer's first answer counts when the pull ends.
             pull.source = Some(Pulled { began: pull.began, view, round, is_counted });
             pull.claim = claim;
         } else {
-            pull.check_process(claim.map(|claim| claim.process), self.config.bugs);
+            pull.check_process(claim.map(|claim| claim.process));
         }
         pull.branches.truncate(pull.branches.len().saturating_sub(BRANCHES_MAX));
         for (branch, subtree) in differing {

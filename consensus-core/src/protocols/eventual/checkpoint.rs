@@ -3,12 +3,10 @@
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     hints::KEYS_PER_RECORD, host::Effect, journal::Fact, replica::Replica, store::Position,
 };
-use crate::{base::bug_switch::mutant, contract::process::Token};
+use crate::contract::process::Token;
 
 /// One tick writes about this many bytes.
 const BYTES_PER_TICK: usize = 1 << 20;
@@ -69,7 +67,6 @@ impl Replica {
         for fact in facts {
             self.journal.persist(fact, out);
         }
-        mutant! { wrong::compacted_before_rewritten(self, first, out) }
         self.checkpoint.phase = Phase::Writing { first, after: None };
     }
 

@@ -18,13 +18,8 @@ use std::mem;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{host::Effect, journal::Fact, mutant::Mutant, replica::Replica};
-use crate::{
-    base::bug_switch::mutant,
-    state::dot::{Context, Dot, Writer},
-};
+use super::{host::Effect, journal::Fact, replica::Replica};
+use crate::state::dot::{Context, Dot, Writer};
 
 /// The version of the framework from which replicas tell each other how complete they are.
 pub(crate) const COMPLETENESS_FROM: u32 = 7;
@@ -106,7 +101,6 @@ impl Replica {
     ///
     /// The range follows them into the journal. After a power loss, its writer may not come back.
     pub(super) fn add_complete_range(&mut self, range: DotRange, out: &mut Vec<Effect>) {
-        mutant! { let range = wrong::range_across_gap(self, range) }
         if range.last <= self.complete.dots.vector.get(&range.writer) {
             return;
         }
@@ -158,13 +152,10 @@ impl Replica {
         complete.behind_gaps.extend(ranges);
         // The previous process has journaled its own changes in their order.
         complete.dots.vector.raise(process, self.seen.get(&process));
-        mutant! { wrong::journal_assumed_complete(self, &mut complete) }
         self.add_complete(complete);
         // From now on, later changes of that process may come from peers, in any order. So the
         // journal must name the new process before it takes any record.
-        if !self.config.bugs.has(Mutant::NewProcessNotJournaled) {
-            self.persist_progress(out);
-        }
+        self.persist_progress(out);
     }
 
     /// Counts the claim of a peer from which a pull has ended. If that adds anything, it is

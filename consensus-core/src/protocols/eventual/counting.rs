@@ -14,14 +14,12 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     mutant::Mutant,
     record::{Item, Path, Record},
 };
 use crate::{
-    base::bug_switch::{Bugs, mutant},
+    base::bug_switch::Bugs,
     state::dot::{ClosedWriters, Context, Dot, VersionVector, Writer},
 };
 
@@ -247,7 +245,6 @@ impl Stability<'_> {
     }
 
     fn is_closed(&self, writer: Writer) -> bool {
-        mutant! { if wrong::open_run_folded(self, writer) { return true } }
         self.has(Dot { writer, number: u64::MAX })
     }
 }
@@ -256,7 +253,6 @@ impl Stability<'_> {
 /// rounds can make the counter smaller.
 pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -> bool {
     let all = resets(record, path);
-    let bugs = stability.bugs;
     let needed = repeats(&Vec::from_iter(items(record, path)), &all);
     // The repeats are sorted by writer. Two of one writer may still be joined into one.
     let mut is_pending = needed
@@ -275,7 +271,7 @@ pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -
                 }
             }
             CountItem::Sum { parts, .. } => {
-                if all.removed.includes(parts) && !bugs.has(Mutant::SumSurvivesReset) {
+                if all.removed.includes(parts) {
                     dropped.push(dot);
                 }
             }
@@ -284,7 +280,7 @@ pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -
                     matches!(item, CountItem::Run { start, .. }
                         if reset.part_of(dot.writer, *start).is_some())
                 });
-                let is_needed = is_needed && !bugs.has(Mutant::ResetMarkDropped);
+                let is_needed = is_needed;
                 match stability.has(dot) {
                     true if !is_needed => dropped.push(dot),
                     true | false => is_pending |= !is_needed,

@@ -3,25 +3,19 @@
 use bytes::Bytes;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     call::{Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, Request},
     counting::Repeat,
     field::Edit,
     host::Effect,
     listing::Basis,
-    mutant::Mutant,
     record::{Item, Record},
     repeats::{Attempt, attempts},
     replica::Replica,
     store::{ATTEMPT, STATE, key_of},
 };
 use crate::{
-    base::{
-        bug_switch::mutant, clocks::HybridTime, codec::to_compact,
-        node_mutant::Mutant as NodeMutant, time::Time,
-    },
+    base::{clocks::HybridTime, codec::to_compact, time::Time},
     contract::{log::Index, process::Ticket},
     state::{
         dot::{Dot, Writer},
@@ -105,8 +99,7 @@ impl Replica {
 
     pub(super) fn may_write(&self) -> bool {
         // A running writer is closed only if its node was out of the view. Its dots count as seen.
-        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer)
-            && !self.config.bugs.has(Mutant::ClosedWriterWrites);
+        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer);
         !is_closed && self.progress.view.has(self.config.node)
     }
 
@@ -216,9 +209,7 @@ impl Replica {
             |attempt: &Attempt| attempt.dot.is_none_or(|dot| self.has_seen(&record, dot));
         let Some(attempt) = same.into_iter().find(has_arrived) else { return Ok(None) };
         let mut context = record.context;
-        if let Some(basis) = &attempt.basis
-            && !self.config.bugs.has(Mutant::RepeatWithoutBasis)
-        {
+        if let Some(basis) = &attempt.basis {
             context.merge(basis);
         }
         Ok(Some(self.answered(call, attempt.reply.ok_or(Failure::ReplyDropped)?, context)))
@@ -262,19 +253,16 @@ impl Replica {
         let dot = (record.items != before.items).then_some(last);
         // A command that changes nothing may have looked for something to remove.
         let may_remove = cx.has_removed() || dot.is_none();
-        if may_remove && !call.has_read && !self.has_bug_in_outage(Mutant::RemovalWithoutRead) {
+        if may_remove && !call.has_read {
             return Ok(None);
         }
         if dot.is_some() {
             record.context.add(last);
-            if let Some(past) = &call.request.after
-                && !self.config.bugs.has(Mutant::CausesNotStored)
-            {
+            if let Some(past) = &call.request.after {
                 self.add_complete_part(&mut record.context, past);
             }
             check_size(&before, &record, last.writer)?;
             self.check_room_for_merges(&call.key, &before, &record)?;
-            mutant! { wrong::delete_leaves_no_mark(self, command, &mut record) }
         }
         let context = record.context.clone();
         if dot.is_some() {
@@ -299,8 +287,7 @@ impl Replica {
         let share = RECORD_BYTES_MAX.max(self.merged_bytes_max() / replica_count);
         let stored_bytes = self.store.record_bytes(key);
         // A command adds no more than this, so most records need not be encoded here.
-        let fits_surely = stored_bytes + RECORD_BYTES_MAX <= share;
-        if fits_surely || self.config.node_bugs.has(NodeMutant::MergesOutgrowJournal) {
+        if stored_bytes + RECORD_BYTES_MAX <= share {
             return Ok(());
         }
         let bytes = after.encode().len();

@@ -15,7 +15,7 @@ use super::{
     view::Members,
 };
 use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::Bugs, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{GroupId, Ticket, Token},
@@ -57,7 +57,6 @@ pub struct Config {
     /// The size of the journal's files.
     pub segment_bytes: usize,
     pub(crate) bugs: Bugs<Mutant>,
-    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 impl Config {
@@ -78,7 +77,6 @@ impl Config {
             checkpoint_bytes: 16 << 20,
             segment_bytes: 16 << 20,
             bugs: Bugs::default(),
-            node_bugs: Bugs::default(),
         }
     }
 
@@ -88,12 +86,6 @@ impl Config {
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         Self { bugs: Bugs::only(mutant), ..self }
     }
-}
-
-/// Puts a known bug of whole nodes back into an eventual replica.
-#[cfg(feature = "mutants")]
-pub fn set_eventual_bug(config: &mut Config, mutant: Option<NodeMutant>) {
-    config.node_bugs = Bugs::maybe(mutant);
 }
 
 /// An input from the host to a replica.

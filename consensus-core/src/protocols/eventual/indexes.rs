@@ -9,7 +9,7 @@ use super::{
     store::{STATE, key_of},
 };
 use crate::{
-    base::{bug_switch::Bugs, codec::to_compact},
+    base::codec::to_compact,
     state::index::{Lookup, Reader},
 };
 
@@ -39,7 +39,6 @@ impl Replica {
                 machine.index_source(key, &record(key))(index, values)
             },
             answer: &|key, query| machine.answer(&record(key), query),
-            bugs: Bugs::default(),
         };
         Ok(to_compact(&reader.read(&self.indexes)?))
     }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::{
     call::{Action, Failure},
     execution::Call,
-    mutant::Mutant,
     replica::Replica,
     store::{STATE, key_of},
 };
@@ -36,7 +35,6 @@ impl Call {
 impl Replica {
     /// Lists the keys for which this replica has data.
     pub(super) fn scan(&self, range: &KeyRange, order: Order) -> (Result<Bytes, Failure>, Basis) {
-        let bugs = self.config.bugs;
         let basis = RefCell::new(Basis::default());
         let answer = |name: &str| {
             let key = key_of(STATE, name.as_bytes());
@@ -44,12 +42,8 @@ impl Replica {
             let is_deleted = !record.is_live();
             // Leaving out a deleted key reveals its delete.
             let basis = &mut *basis.borrow_mut();
-            if !(is_deleted && bugs.has(Mutant::ScanTokenWithoutDeletes)) {
-                basis.context.merge(&record.context);
-            }
-            if !bugs.has(Mutant::ScanAnsweredBeforeDurable) {
-                basis.durable_at = basis.durable_at.max(durable_at);
-            }
+            basis.context.merge(&record.context);
+            basis.durable_at = basis.durable_at.max(durable_at);
             if is_deleted {
                 return None;
             }

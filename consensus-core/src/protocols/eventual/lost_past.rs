@@ -9,10 +9,7 @@
 //! process, so invented tokens cannot make the group's state grow.
 
 use super::{execution::Call, replica::Replica};
-use crate::{
-    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap},
-    state::dot::Writer,
-};
+use crate::{base::sorted::SortedMap, state::dot::Writer};
 
 /// How many rounds a search takes. The writer may have been one round ahead of this replica, and its
 /// last message can be taken a round later. The pulls of the fourth round find all that was taken.
@@ -55,9 +52,6 @@ impl Replica {
     /// Removes what is lost from a call's token, and so from the token of its answer.
     pub(super) fn drop_lost_past(&self, call: &mut Call) {
         let Some(past) = &mut call.request.after else { return };
-        if self.config.node_bugs.has(NodeMutant::LostPastAwaited) {
-            return;
-        }
         past.vector.retain(|writer| !self.is_lost(TokenPart::Writer(*writer)));
         if self.is_lost(TokenPart::Round(past.folded)) {
             past.folded = 0;
@@ -85,8 +79,7 @@ impl Replica {
 
     fn is_lost(&self, part: TokenPart) -> bool {
         let Some(ends_at) = self.searches.get(&part) else { return false };
-        let has_ended = self.round.finished >= *ends_at
-            || self.config.node_bugs.has(NodeMutant::PastGivenUpEarly);
+        let has_ended = self.round.finished >= *ends_at;
         match part {
             TokenPart::Writer(_) => has_ended && !self.knows(part),
             // Once this group has reached the round, its own tokens can name it too.

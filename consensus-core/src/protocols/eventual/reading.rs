@@ -154,7 +154,6 @@ impl Replica {
             // name changes to other keys. The context tells it that it lacks none for this key.
             let mut record = self.store.record(&key);
             self.add_complete_part(&mut record.context, &context);
-            mutant! { wrong::fetch_trusts_token(self, &mut record, &context) }
             let record = record.encode();
             if digest(&key, &record) != theirs {
                 bytes += key.len() + record.len();

@@ -16,7 +16,6 @@ use super::{
     counting,
     counting::Repeat,
     host::Effect,
-    mutant::Mutant,
     record::{Item, Path, Record},
     replica::Replica,
     store::{ATTEMPT, key_of},
@@ -136,7 +135,7 @@ impl Replica {
             for (path, repeats) in repeats {
                 counting::cancel(&mut record, &path, repeats, &mut self.last);
             }
-            if self.last != before && !self.config.bugs.has(Mutant::RepeatInRunCounts) {
+            if self.last != before {
                 self.write_own(&key, record, out);
                 self.send_write_if_full(out);
             }

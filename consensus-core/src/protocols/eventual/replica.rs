@@ -32,7 +32,6 @@ use crate::{
     base::{
         bug_switch::mutant,
         clocks::HybridClock,
-        node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -125,7 +124,6 @@ impl Replica {
         let last = records.last().map(|(token, _)| *token).unwrap_or_default();
         let bytes = records.iter().map(|(_, record)| record.0.size()).sum();
         let writer = config.writer;
-        mutant! { let writer = wrong::writer_reused(&config, writer) }
         let mut replica = Self {
             now,
             wall,
@@ -208,9 +206,7 @@ impl Replica {
         self.now = now;
         self.wall = wall;
         // The clock may go back, because a write replaces earlier ones by their dots.
-        if !self.config.node_bugs.has(NodeMutant::CorrectedClockWins) {
-            self.clock.follow_correction(wall);
-        }
+        self.clock.follow_correction(wall);
         match input {
             Input::Tick => self.on_tick(out),
             Input::Calls(calls) => self.on_calls(calls, out),
@@ -256,10 +252,9 @@ impl Replica {
         let sent_in = (view.number, round);
         self.adopt_view(view, out);
         let Progress { view, rounds, .. } = &self.progress;
-        let is_member = view.has(from) || self.config.bugs.has(Mutant::RemovedNodeMerges);
+        let is_member = view.has(from);
         // Stable dots rely on this limit for the age of a message.
-        let is_late = round.saturating_add(1) < rounds.number
-            && !self.config.bugs.has(Mutant::LateMessageTaken);
+        let is_late = round.saturating_add(1) < rounds.number;
         if !is_member || !view.has(self.config.node) || is_late {
             return;
         }
@@ -339,9 +334,7 @@ impl Replica {
         let Progress { view, copied_in, .. } = &self.progress;
         let has_copied = |since: &u64| copied_in >= since;
         let since = view.voters.get(&self.config.node);
-        since.is_some_and(|since| {
-            has_copied(since) || self.config.bugs.has(Mutant::NewReplicaCounts)
-        })
+        since.is_some_and(|since| has_copied(since))
     }
 
     /// Returns whether a known bug is put back that shows only while a peer is down.
@@ -415,10 +408,8 @@ impl Replica {
         self.observe(&theirs);
         self.note_attempts_of_peer(key, &theirs);
         let mut record = self.store.record(key);
-        let Stability { stable, closed, bugs } = self.stability();
-        if !bugs.has(Mutant::StableDotsForgotten) {
-            record.context.add_covered(&theirs.context, stable, closed);
-        }
+        let Stability { stable, closed, .. } = self.stability();
+        record.context.add_covered(&theirs.context, stable, closed);
         let mismatches = record.merge(theirs, closed);
         if mismatches > 0 {
             tracing::error!(group = ?self.config.group, "a peer has other data under the same dot");

@@ -3,24 +3,17 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     call::Level,
     host::Effect,
     journal::Progress,
     message::{Body, Report},
     metadata::{Metadata, MetadataCommand},
-    mutant::Mutant,
     replica::Replica,
     view::{Members, View},
 };
 use crate::{
-    base::{
-        bug_switch::mutant,
-        node_mutant::Mutant as NodeMutant,
-        time::{Time, WallTime},
-    },
+    base::time::{Time, WallTime},
     contract::membership::voters::NodeId,
     state::dot::{Context, VersionVector, Writer},
 };
@@ -193,7 +186,6 @@ impl Replica {
         let PulledVoters { others, pulled, counted } = self.pulled_voters();
         let is_voter = self.progress.view.voters.contains_key(&self.config.node);
         let has_copied = 2 * counted > others || pulled == others;
-        mutant! { let has_copied = has_copied || wrong::copied_from_one(self, pulled) }
         if is_voter && !self.is_counted() && has_copied {
             self.progress.copied_in = self.progress.view.number;
             self.view_token = self.persist_progress(out);
@@ -204,10 +196,8 @@ impl Replica {
     fn finish_round_if_pulled(&mut self, out: &mut Vec<Effect>) {
         let round = self.progress.rounds.number;
         let others = self.others();
-        let any_round = self.config.bugs.has(Mutant::EarlierPullCounts);
-        let is_done = |peer: &&NodeId| {
-            self.pulled_from(**peer).is_some_and(|pull| pull.round == round || any_round)
-        };
+        let is_done =
+            |peer: &&NodeId| self.pulled_from(**peer).is_some_and(|pull| pull.round == round);
         if self.round.last_finished == Some(round)
             || !self.are_enough(others.iter().filter(is_done).count() + 1)
         {
@@ -231,7 +221,6 @@ impl Replica {
     /// Returns whether so many replicas are enough for a round.
     fn are_enough(&self, replicas: usize) -> bool {
         let all = self.progress.view.replicas().count();
-        mutant! { if wrong::round_ends_with_majority(self, replicas, all) { return true } }
         replicas >= all
     }
 
@@ -315,8 +304,7 @@ impl Replica {
         let view = &self.progress.view;
         let target = &self.round.target;
         // If the view has come from a peer, this node's log may still have the members before it.
-        let is_target_outdated = self.round.view_of_target < view.number
-            && !self.config.node_bugs.has(NodeMutant::ViewFollowsOldMembers);
+        let is_target_outdated = self.round.view_of_target < view.number;
         if target.voters.is_empty() || is_target_outdated {
             return None;
         }

@@ -53,7 +53,7 @@ impl Replica {
             return false;
         }
         if call.reads_many_keys() {
-            return !self.config.bugs.has(Mutant::ScanIgnoresToken);
+            return true;
         }
         // The record may cover what the replica cannot claim for all keys, such as after a fetch.
         let mut context = self.store.record(&call.key).context;
@@ -66,7 +66,6 @@ impl Replica {
         call.request.after.is_some()
             && !self.complete.dots.includes(found, &self.progress.rounds.closed)
             && call.reads_many_keys()
-            && !self.config.bugs.has(Mutant::ScanListsEffectWithoutCause)
     }
 
     /// Lets a call wait for its past.
@@ -124,9 +123,7 @@ impl Replica {
         // A stable delete has left no dots, so the token names a round in its place. It names the
         // previous one, which every member has finished, so that no member has to wait. An old disk
         // image, or a removed node, has not finished it, and may lack the delete.
-        if !self.config.bugs.has(Mutant::TokenWithoutRound) {
-            context.folded = context.folded.max(self.complete.dots.folded.saturating_sub(1));
-        }
+        context.folded = context.folded.max(self.complete.dots.folded.saturating_sub(1));
         if let Some(past) = &call.request.after {
             context.merge(past);
             // Otherwise, a session's token would grow with each restart of a node.

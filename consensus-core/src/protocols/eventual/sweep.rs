@@ -5,19 +5,13 @@ use std::{ops::Bound, time::Duration};
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     counting,
     host::Effect,
-    mutant::Mutant,
     replica::Replica,
     store::{ATTEMPT, Position},
 };
-use crate::{
-    base::{bug_switch::mutant, time::Time},
-    contract::process::Token,
-};
+use crate::{base::time::Time, contract::process::Token};
 
 /// The number of keys that one tick looks at.
 const KEYS_PER_TICK: usize = 1_024;
@@ -94,7 +88,6 @@ impl Replica {
     /// One replica expires the keys for all, and its own setting may be too short by mistake. It has
     /// the reports of a majority by then, since it needs their clocks.
     fn longest_key_lifetime(&self) -> Duration {
-        mutant! { if let Some(own) = wrong::own_key_lifetime_used(&self.config) { return own } }
         let reports = self.peers.values().filter_map(|peer| peer.report.as_ref());
         let lifetimes = reports.filter_map(|(report, ..)| report.key_lifetime);
         lifetimes.fold(self.config.key_lifetime, Duration::max)
@@ -116,8 +109,7 @@ impl Replica {
 
     fn may_fold(&self) -> bool {
         let is_first = self.progress.view.voters.keys().next() == Some(&self.config.node);
-        (is_first || self.config.bugs.has(Mutant::EveryReplicaFolds))
-            && self.round.finished >= ROUNDS_BEFORE_FOLDING
+        is_first && self.round.finished >= ROUNDS_BEFORE_FOLDING
     }
 
     fn sweep_key(&mut self, key: &Bytes, out: &mut Vec<Effect>) {

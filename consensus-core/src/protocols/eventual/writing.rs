@@ -15,7 +15,6 @@ use super::{
     execution::Call,
     host::Effect,
     message::{Body, MESSAGE_BYTES, RequestId},
-    mutant::Mutant,
     replica::{Merged, Replica},
 };
 use crate::{
@@ -110,7 +109,6 @@ impl Replica {
             let is_suspected = self.suspected.contains(&peer);
             if is_suspected {
                 self.add_hints(peer, &batch.keys, out);
-                mutant! { if wrong::hint_counts_as_replica(self, &mut batch, peer) { continue } }
             }
             if !is_suspected || needs_peers {
                 batch.missing.insert(peer);
@@ -145,7 +143,7 @@ impl Replica {
         self.reads.has_merged = true;
         let are_merged = self.merge(&records, out) == Merged::All;
         if let Some(dots) = dots
-            && (are_merged || self.config.bugs.has(Mutant::RefusedBatchCounts))
+            && are_merged
         {
             self.add_complete_range(dots, out);
         }
@@ -202,8 +200,7 @@ impl Replica {
 
     /// Answers the callers of a batch that are done. Keeps the batch if it is still needed.
     fn review_batch(&mut self, id: RequestId, mut batch: Batch, out: &mut Vec<Effect>) {
-        let bugs = self.config.bugs;
-        let is_durable = batch.token <= self.journal.durable || bugs.has(Mutant::OwnDiskAssumed);
+        let is_durable = batch.token <= self.journal.durable;
         let local_copy = is_durable.then(|| (self.config.node, self.is_counted()));
         for waiter in std::mem::take(&mut batch.waiters) {
             let peers = batch.stored.iter().map(|(peer, is_counted)| (*peer, *is_counted));
@@ -215,7 +212,6 @@ impl Replica {
                 batch.waiters.push(waiter);
             } else {
                 let failure = Failure::TooFewStored { stored, needed };
-                mutant! { let failure = wrong::too_few_means_not_applied(self, failure) }
                 self.answer(waiter.ticket, Err(failure), out);
             }
         }

@@ -12,10 +12,8 @@ use std::{
 };
 
 use super::freshness::ReadState;
-#[cfg(feature = "mutants")]
-use super::wrong;
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::SubmitError,
         log::Index,
@@ -88,7 +86,6 @@ impl FollowerReads {
             && now >= request.repeat_at
         {
             request.repeat_at = now + settings.repeat_after;
-            mutant! { wrong::joins_repeated_request(state, &mut request.reads, &mut self.waiting) }
             state.send_read_index(request.id, request.lease, out);
         }
     }
@@ -106,17 +103,14 @@ impl FollowerReads {
         // The answer may be a duplicate, or belong to a request that was given up.
         let Some(place) = self.requests.iter().position(|request| request.id == id) else { return };
         let covered = place + 1;
-        mutant! { let covered = wrong::confirms_later(state, covered, self.requests.len()) }
 
         let is_from_lease = self.requests.get(place).is_some_and(|answered| answered.lease);
         for Request { reads, asked_at, .. } in self.requests.drain(..covered) {
             for read in reads {
-                mutant! { let index = wrong::index_to_see(state, index) }
                 out.push(Effect::ReadReady { ticket: read.ticket, at: index });
             }
             // An index that a lease confirmed proves nothing for reads that must not depend on one.
             if !is_from_lease {
-                mutant! { let asked_at = wrong::timed_at_reply(state, asked_at, now) }
                 state.confirm(asked_at, index);
             }
         }
@@ -138,7 +132,6 @@ impl FollowerReads {
         let earlier = self.requests.iter().flat_map(|request| &request.reads);
         let covered = reads.iter().chain(earlier);
         let lease = covered.clone().all(|read| read.level == ReadLevel::Lease);
-        mutant! { let lease = lease || wrong::lease_mixed(state, covered) }
         let repeat_at = now + state.read_settings().repeat_after;
         self.requests.push_back(Request { id, reads, lease, asked_at: now, repeat_at });
         state.send_read_index(id, lease, out);

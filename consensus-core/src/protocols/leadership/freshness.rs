@@ -47,18 +47,8 @@ pub(crate) struct ReadSettings {
 pub(crate) enum ReadBug {
     /// A read that allows some lag is answered from any state that was ever confirmed.
     LagIgnored,
-    /// A read that allows some lag is answered before the confirmed index is applied.
-    ConfirmedNotApplied,
     /// A read after a token is answered from the current state.
     TokenIgnored,
-    /// The answer to a request also counts for later ones.
-    LaterRequestConfirmed,
-    /// A confirmed index counts as fresh from the arrival of the answer.
-    TimedAtReply,
-    /// A request that is sent again also covers later reads.
-    JoinsRepeatedRequest,
-    /// One request covers both reads that a lease may confirm and reads that it may not.
-    LeaseMixed,
 }
 
 /// The functions that reads need of a protocol's state.
@@ -89,13 +79,6 @@ pub(crate) trait ReadState {
 
     /// Sends the leader a request for a read index.
     fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Self::Process>);
-
-    /// Returns the index that reads must see if the leader answered `index`. It differs only with a
-    /// known bug.
-    #[cfg(feature = "mutants")]
-    fn read_at(&self, index: Index) -> Index {
-        index
-    }
 
     /// Tells whether this known bug is switched on.
     #[cfg(feature = "mutants")]

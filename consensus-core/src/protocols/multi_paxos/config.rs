@@ -2,18 +2,13 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     ACCEPTOR, LEARNER, PROPOSER,
     mutant::Mutant,
     quorum_rule::{QuorumRule, SafeSizes},
 };
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        node_mutant::Mutant as NodeMutant,
-    },
+    base::bug_switch::Bugs,
     contract::{
         membership::{Membership, voters::NodeId},
         process::{Address, GroupId, RoleId},
@@ -70,7 +65,6 @@ pub struct Config {
     tail_entries: u64,
     tail_bytes: usize,
     bugs: Bugs<Mutant>,
-    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 impl Config {
@@ -110,7 +104,6 @@ impl Config {
                 tail_entries: 5_000,
                 tail_bytes: 16 << 20,
                 bugs: Bugs::default(),
-                node_bugs: Bugs::default(),
             },
         }
     }
@@ -307,7 +300,6 @@ impl Config {
     /// Returns how many acceptors must accept a value before the leader treats it as chosen.
     pub(super) fn needed_to_choose(&self) -> usize {
         let needed = self.quorums().accept();
-        mutant! { let needed = wrong::accept_quorum_off_by_one(self, needed) }
         needed.max(1)
     }
 

@@ -84,7 +84,6 @@ impl LogProtocol for ColocatedRoles<Role> {
             Some(_) | None => builder,
         };
         let mut built = builder.build()?;
-        built.node_bugs = config.node_bugs();
         built.set_quorum_rule(config.quorum_rule.clone());
         Ok(built)
     }

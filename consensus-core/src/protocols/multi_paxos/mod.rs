@@ -40,8 +40,6 @@ mod values;
 mod violation;
 mod votes;
 mod wire;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 pub use acceptor::Acceptor;
 pub use ballot::Ballot;

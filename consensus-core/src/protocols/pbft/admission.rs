@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    mutant::Mutant,
     request::{Batch, REQUEST_BYTES_MAX, Request},
     state::State,
 };
@@ -38,9 +37,8 @@ impl State {
         };
         body.size() <= REQUEST_BYTES_MAX
             && (is_replica || !body.wants_checkpoint)
-            && (config.verifier().is_signed_request(request)
-                || config.has_bug(Mutant::RequestsUnchecked))
-            && (has_valid_commands() || config.has_bug(Mutant::CommandsUnchecked))
+            && config.verifier().is_signed_request(request)
+            && has_valid_commands()
     }
 
     /// Returns whether a correct primary may propose this batch now.
@@ -48,9 +46,7 @@ impl State {
         let Batch { time, requests } = batch;
         let Some(own) = self.wall_time() else { return false };
         let error = Duration::from_millis(own.0.abs_diff(time.0));
-        if error > self.config.byzantine.clock_error_max
-            && !self.config.has_bug(Mutant::TimeUnchecked)
-        {
+        if error > self.config.byzantine.clock_error_max {
             tracing::warn!(
                 ?error,
                 "a proposal is late, or the primary's clock or this one is wrong"
@@ -79,8 +75,7 @@ impl State {
         // Only a leader's check keeps commands that read their index out of batches.
         is_in_range
             && !replica::is_marked(entry)
-            && (replica::Batch::in_entry(entry).is_none()
-                || self.config.has_bug(Mutant::EntryShared))
+            && replica::Batch::in_entry(entry).is_none()
             && match GroupCommand::in_entry(entry) {
                 None => true,
                 Some(command)

@@ -1,7 +1,5 @@
 //! Proposals and votes: how a batch gets its position (section 4.2).
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     evidence::Evidence,
@@ -11,7 +9,7 @@ use super::{
     request::Batch,
     state::State,
 };
-use crate::{base::bug_switch::mutant, contract::process::Effects};
+use crate::contract::process::Effects;
 
 impl State {
     /// Handles a proposal of the primary. Only backups of a view that has begun call this.
@@ -101,7 +99,6 @@ impl State {
     /// Votes for the decision of an accepted proposal once a quorum has accepted it (PBFT-P03).
     pub(super) fn check_prepared(&mut self, sequence: Sequence, out: &mut Effects<Pbft>) {
         let needed = self.config.quorum() - 1;
-        mutant! { let needed = wrong::prepare_quorum_off_by_one(&self.config, needed) }
         let Some(slot) = self.slots.get_mut(&sequence) else { return };
         if slot.prepared_in() == Some(self.view) {
             return;
@@ -136,7 +133,6 @@ impl State {
 
     pub(super) fn check_decided(&mut self, sequence: Sequence, out: &mut Effects<Pbft>) {
         let needed = self.config.quorum();
-        mutant! { let needed = wrong::commit_quorum_off_by_one(&self.config, needed) }
         let is_open = sequence > self.executed && !self.decisions.contains_key(&sequence);
         if !is_open {
             return;

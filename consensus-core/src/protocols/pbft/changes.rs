@@ -12,8 +12,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     epoch_proof::Stop,
@@ -21,13 +19,12 @@ use super::{
     keyring::Keyring,
     keys::Digest,
     message::{Approval, Message, Signed},
-    mutant::Mutant,
     record::Record,
     state::State,
     transition::{PACKED, Transition},
 };
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         error::SubmitError,
         membership::{
@@ -72,7 +69,6 @@ impl State {
         let present = self.config.keyring();
         let history = self.config.history();
         let next = next_keyring(history, present);
-        mutant! { let next = wrong::leap_approved(&self.config, next) }
         next
     }
 
@@ -131,7 +127,7 @@ impl State {
         if is_rotation && self.config.history().secret_for(&next, self.config.id()).is_none() {
             return;
         }
-        if self.has_passed_trial() || self.config.has_bug(Mutant::StopWithoutTrial) {
+        if self.has_passed_trial() {
             let approval = self.config.sign(Approval(next.digest()));
             self.send_all(&Transition::Approval(approval.clone()).into(), out);
             self.count_approval(approval, &next, out);

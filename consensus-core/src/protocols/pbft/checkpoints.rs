@@ -5,21 +5,18 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     client_table::ClientTable,
     evidence::Evidence,
     message::{Checkpoint, Message, Sequence, Signed, StableCheckpoint},
-    mutant::Mutant,
     part_digests::PartDigests,
     record::Record,
     request::Batch,
     state::State,
 };
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Effect, Effects},
@@ -249,7 +246,6 @@ impl State {
             return None;
         }
         let needed = self.config.quorum();
-        mutant! { let needed = wrong::checkpoint_of_one(&self.config, needed) }
         let votes = || votes.values().filter_map(|votes| votes.get(&sequence));
         let equal = |body: Checkpoint| votes().filter(move |vote| vote.body == body).take(needed);
         let agreed = votes().find(|vote| equal(vote.body).count() == needed)?.body;
@@ -275,8 +271,7 @@ impl State {
     ) {
         self.correct_first_keyring(&proof, out);
         if proof.sequence() > self.checkpoints.latest.sequence()
-            && (self.config.proves_checkpoint(&proof)
-                || self.config.has_bug(Mutant::CheckpointUnproven))
+            && self.config.proves_checkpoint(&proof)
         {
             self.checkpoints.latest = proof;
             self.adopt_latest(out);
@@ -339,7 +334,7 @@ impl State {
 
     /// Removes old snapshots, unless the durable records may still begin at one of them.
     pub(super) fn prune_snapshots(&mut self, out: &mut Effects<Pbft>) {
-        if self.records.compaction.is_some() && !self.config.has_bug(Mutant::PrunedEarly) {
+        if self.records.compaction.is_some() {
             return;
         }
         let Checkpoints { stable, latest, snapshots, saving, .. } = &mut self.checkpoints;

@@ -2,8 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     byzantine_config::{ByzantineConfig, WATERMARK_EVERY},
     epoch_proof::EpochProof,
@@ -15,7 +13,7 @@ use super::{
     signing::{Signer, Verifier},
 };
 use crate::{
-    base::bug_switch::{Bugs, mutant},
+    base::bug_switch::Bugs,
     contract::membership::{
         Membership,
         voters::{Members, NodeId},
@@ -161,7 +159,6 @@ impl Config {
 
     /// Returns how many replicas are a quorum.
     pub fn quorum(&self) -> usize {
-        mutant! { if let Some(quorum) = wrong::quorum_of_three_f_plus_one(self) { return quorum } }
         self.keyring().quorum()
     }
 

@@ -15,8 +15,6 @@
 
 use std::mem;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     changes::Changes,
@@ -25,14 +23,13 @@ use super::{
     keyring::Keyring,
     keys::Digest,
     message::{Message, Progress, Sequence, StableCheckpoint, View, Watermark},
-    mutant::Mutant,
     record::Record,
     request_pool::RequestPool,
     state::State,
     transition::{PACKED, Transition},
 };
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap},
+    base::sorted::SortedMap,
     contract::{
         membership::{
             Membership,
@@ -96,7 +93,6 @@ impl State {
     /// Returns whether a quorum has yet to report that it has the state with which the epoch began.
     pub(super) fn is_in_joint_phase(&self) -> bool {
         self.watermark.sequence() < self.config.start()
-            && !self.config.has_bug(Mutant::JointPhaseSkipped)
     }
 
     /// Returns the peers that may have a snapshot.
@@ -107,7 +103,6 @@ impl State {
 
     /// Ends the execution of this epoch, and takes its last checkpoint.
     pub(super) fn execute_stop(&mut self, next: Keyring, out: &mut Effects<Pbft>) {
-        mutant! { let next = wrong::own_keyring_wins(self, next) }
         self.clients.change_keys(self.config.keyring(), &next);
         self.changes.successor = Some(next);
         self.apply_empty_entry(out);
@@ -167,9 +162,7 @@ impl State {
 
     /// Returns this replica's proofs together with the valid ones of a peer, if those add anything.
     fn verified_proofs(&self, offered: &[EpochProof]) -> Option<Vec<EpochProof>> {
-        mutant! { if let Some(all) = wrong::unchecked_proofs(self, offered) { return Some(all) } }
-        let is_blank = self.is_blank() || self.config.has_bug(Mutant::RetiredKeysTrusted);
-        let earlier = if is_blank {
+        let earlier = if self.is_blank() {
             self.proofs_up_to_own_epoch(offered)
         } else {
             self.config.proofs().to_vec()
@@ -206,8 +199,7 @@ impl State {
         // Keys that were retired long ago may be stolen. So the signers must be the replicas of a
         // keyring that the owner still trusts, apart from one.
         let trusted = history.find(proof.next.digest()).map_or(known, |listed| &**listed);
-        let has_recent_signers =
-            previous.is_one_step_from(trusted) || self.config.has_bug(Mutant::RetiredKeysTrusted);
+        let has_recent_signers = previous.is_one_step_from(trusted);
         has_recent_signers
             && previous.epoch() < known.epoch()
             && proof.ends(&self.config.verifier().with_replicas_of(previous))
@@ -222,10 +214,8 @@ impl State {
         {
             self.checkpoints.host_state = HostState::Lost;
         }
-        if !self.config.has_bug(Mutant::SwitchNotRecorded) {
-            // All votes of the new epoch follow this record, and wait for the disk.
-            self.persist(Transition::Succession(succession.clone()).into(), out);
-        }
+        // All votes of the new epoch follow this record, and wait for the disk.
+        self.persist(Transition::Succession(succession.clone()).into(), out);
         self.set_epoch(succession);
         self.begin_epoch(out);
     }
@@ -298,9 +288,7 @@ impl State {
         self.records.commits.clear();
         self.evidence.clear();
         self.changes = Changes::default();
-        if !self.config.has_bug(Mutant::OtherEpochCounts) {
-            self.decisions = SortedMap::new();
-        }
+        self.decisions = SortedMap::new();
         self.on_keys_changed();
     }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::{
     Pbft,
-    mutant::Mutant,
     replies::FIRST_REMOTE_TICKET,
     request::{Batch, ClientId, Request},
     state::{Notice, State},
@@ -26,7 +25,7 @@ impl State {
     pub(super) fn execute(&mut self, out: &mut Effects<Pbft>) {
         let before = self.executed;
         while self.checkpoints.has_state()
-            && (!self.has_executed_stop() || self.config.has_bug(Mutant::ExecutedAfterStop))
+            && !self.has_executed_stop()
             && let Some(digest) = self.decided(self.executed.next())
         {
             let batch = self.batch(self.executed.next(), digest).cloned();
@@ -52,8 +51,7 @@ impl State {
         self.checkpoints.count_batch(batch);
         let mut wants_checkpoint = false;
         for request in &batch.requests {
-            if self.clients.is_fresh(&request.body) || self.config.has_bug(Mutant::RequestReplayed)
-            {
+            if self.clients.is_fresh(&request.body) {
                 self.clients.record(&request.body);
                 self.pool.on_served(request.body.client.key, self.now);
                 wants_checkpoint |= request.body.wants_checkpoint;
@@ -136,18 +134,14 @@ impl State {
         match &mut envelope.body {
             BodyRef::Open => self.clients.add_session(client, self.index.next().0),
             BodyRef::InSession { session, .. } => {
-                if self.clients.has_session(client, session.0)
-                    || self.config.has_bug(Mutant::SessionOfOther)
-                {
+                if self.clients.has_session(client, session.0) {
                     return Some(entry.clone());
                 }
                 *session = UNKNOWN_SESSION;
             }
             // With the digest of another command, that command's caller would get this one's reply.
             BodyRef::Keyed { digest, command, .. } => {
-                if !self.config.has_bug(Mutant::KeyDigestTrusted) {
-                    *digest = keyed_digest(command);
-                }
+                *digest = keyed_digest(command);
             }
         }
         Some(envelope.encoded().into())
@@ -157,6 +151,6 @@ impl State {
     /// it that one of them is correct.
     fn count_vote_for_raise(&mut self, client: ClientId, raise: &GroupCommand) -> bool {
         let votes = self.clients.vote_for_raise(client.key, &raise.encoded());
-        votes >= self.config.keyring().one_correct() || self.config.has_bug(Mutant::RaiseOfOne)
+        votes >= self.config.keyring().one_correct()
     }
 }

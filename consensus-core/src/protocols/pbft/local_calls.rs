@@ -6,8 +6,6 @@
 
 use std::{collections::VecDeque, mem};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     message::Message,
@@ -15,7 +13,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::SubmitError,
         log::Index,
@@ -91,7 +89,6 @@ impl State {
                 (None, SubmitError::NotLeader { leader: None })
             }
         };
-        mutant! { let known = known.or_else(|| wrong::unordered_read(self, level)) }
         let limit = self.config.log.proposals_max;
         if let Some(at) = known {
             out.push(Effect::ReadReady { ticket, at });

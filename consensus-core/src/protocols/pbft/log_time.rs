@@ -17,8 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     client_table::REQUEST_LIFETIME,
@@ -28,11 +26,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{
-        bug_switch::mutant,
-        node_mutant::Mutant as NodeMutant,
-        time::{Time, WallTime},
-    },
+    base::time::{Time, WallTime},
     contract::process::Effects,
 };
 
@@ -104,7 +98,6 @@ impl State {
         let mut ahead = Vec::from_iter(vouched.filter(|time| *time > self.clients.time));
         ahead.sort_unstable();
         let distrusted = keyring.faulty_max();
-        mutant! { let distrusted = wrong::time_of_one_replica(&self.config, distrusted) }
         ahead.iter().nth_back(distrusted).copied().unwrap_or(self.clients.time)
     }
 
@@ -117,9 +110,7 @@ impl State {
             request.number >= FIRST_NUMBER_BY_LOG
                 || self.config.keyring().is_replica(request.client.key)
         };
-        log_time.since(request.time) > REQUEST_LIFETIME
-            && is_dated_by_log()
-            && !self.config.log.node_bugs().has(NodeMutant::RequestOutlivesKey)
+        log_time.since(request.time) > REQUEST_LIFETIME && is_dated_by_log()
     }
 
     /// Vouches for the next time, if that is due and the log is ahead of this node's clock.

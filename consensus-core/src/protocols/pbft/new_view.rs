@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     config::Config,
     message::{NewView, PrePrepare, Sequence, Signed, View, ViewChange, Watermark},
     mutant::Mutant,
     request::Batch,
 };
-use crate::base::{bug_switch::mutant, sorted::SortedMap};
+use crate::base::sorted::SortedMap;
 
 /// The beginning of a view.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +36,6 @@ impl Beginning {
             let proposal = proof.pre_prepare.body;
             let known = latest.entry(proposal.sequence).or_insert(proposal);
             let order = proposal.view.cmp(&known.view);
-            mutant! { let order = wrong::earliest_view_wins(config, order) }
             if order.is_gt() {
                 *known = proposal;
             }

@@ -1,7 +1,5 @@
 //! Checks of proofs: statements of enough replicas that anyone can verify.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     config::Config,
     epoch_proof::Stop,
@@ -9,10 +7,8 @@ use super::{
         CommitProof, PrePrepare, PreparedProof, Signable, Signed, StableCheckpoint, ViewChange,
         Watermark,
     },
-    mutant::Mutant,
     signing::has_signers,
 };
-use crate::base::bug_switch::mutant;
 
 impl Config {
     /// Returns whether exactly `needed` replicas have signed one statement each.
@@ -23,7 +19,6 @@ impl Config {
     /// Returns whether the owners of a quorum have approved the next keyring of a stop.
     pub(super) fn proves_stop(&self, Stop { next, approvals }: &Stop) -> bool {
         let needed = self.quorum();
-        mutant! { let needed = wrong::stop_of_one(self, needed, approvals.len()) }
         next.epoch() > self.keyring().epoch()
             && approvals.iter().all(|approval| approval.body.0 == next.digest())
             && self.are_signed_by(approvals, needed)
@@ -42,17 +37,14 @@ impl Config {
 
     /// Returns whether a quorum has executed as much as a proof claims.
     pub(super) fn proves_watermark(&self, proof: &Watermark) -> bool {
-        proof.votes.is_empty()
-            || self.are_signed_by(&proof.votes, self.quorum())
-            || self.has_bug(Mutant::WatermarkUnproven)
+        proof.votes.is_empty() || self.are_signed_by(&proof.votes, self.quorum())
     }
 
     /// Returns whether a batch is decided, as a proof claims.
     pub(super) fn proves_decision(&self, proof: &CommitProof) -> bool {
         let Some(first) = proof.proposal() else { return false };
         let votes_agree = proof.commits.iter().all(|vote| vote.body.0 == *first);
-        let is_proven = votes_agree && self.are_signed_by(&proof.commits, self.quorum());
-        is_proven || self.has_bug(Mutant::DecisionUnproven)
+        votes_agree && self.are_signed_by(&proof.commits, self.quorum())
     }
 
     /// Returns whether a proposal was prepared, as a proof claims.
@@ -81,8 +73,7 @@ impl Config {
         });
         in_order
             && self.is_signed(signed)
-            && (self.has_bug(Mutant::ViewChangeUnproven)
-                || self.proves_watermark(watermark)
-                    && prepared.iter().all(|proof| self.proves_prepared(proof)))
+            && self.proves_watermark(watermark)
+            && prepared.iter().all(|proof| self.proves_prepared(proof))
     }
 }

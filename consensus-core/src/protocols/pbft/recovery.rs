@@ -10,7 +10,6 @@ use super::{
     key_history::KeyHistory,
     keyring::Keyring,
     message::{Commit, CommitProof, PrePrepare, Prepare, Sequence, Signed, View},
-    mutant::Mutant,
     record::Record,
     state::State,
     transition::{PACKED, Transition, succession_in},
@@ -207,17 +206,14 @@ impl State {
         for (sequence, batches) in self.batches.range(after..) {
             records.extend(batches.values().map(|batch| Record::Batch(*sequence, batch.clone())));
         }
-        if !self.config.has_bug(Mutant::VotesNotRetained) {
-            for slot in self.slots.values() {
-                records.extend(slot.accepted.clone().map(Record::Accepted));
-                records.extend(slot.prepared.clone().map(Record::Prepared));
-            }
+        for slot in self.slots.values() {
+            records.extend(slot.accepted.clone().map(Record::Accepted));
+            records.extend(slot.prepared.clone().map(Record::Prepared));
         }
         for (_, proof) in self.decisions.range(after..) {
             records.push(Record::Decided(proof.clone()));
         }
-        let succession =
-            self.succession().filter(|_| !self.config.has_bug(Mutant::SwitchNotRecorded));
+        let succession = self.succession();
         let keyring = Record::Keyring(self.config.keyring().digest());
         let epoch = succession.map_or(keyring, |proven| Transition::Succession(proven).into());
         let first = self.persist(epoch, out);

@@ -189,7 +189,7 @@ impl RemoteClient {
         }
         pending.replies.insert(reply.signer, reply.body.clone());
         let equal = pending.replies.values().filter(|other| **other == reply.body).count();
-        if equal < verifier.keyring().one_correct() && !self.bugs.has(Mutant::ReplyOfOne) {
+        if equal < verifier.keyring().one_correct() {
             return;
         }
         out.extend(pending.attempts.iter().zip(&reply.body.responses).map(|(attempt, bytes)| {
@@ -205,7 +205,6 @@ impl RemoteClient {
     /// Counts a replica's report that the log is ahead of the request in flight.
     fn on_log_time(&mut self, replica: NodeId, time: WallTime, out: &mut Vec<Response>) {
         let distrusted = self.keyring().faulty_max();
-        mutant! { let distrusted = wrong::reply_of_one(self.bugs, distrusted) }
         let Some(pending) = &mut self.in_flight else { return };
         pending.log_times.insert(replica, time);
         let mut times = Vec::from_iter(pending.log_times.values().copied());

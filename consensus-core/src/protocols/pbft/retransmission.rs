@@ -7,7 +7,6 @@ use super::{
     Pbft,
     keys::Digest,
     message::{Decision, Message, PrePrepare, Progress, Sequence},
-    mutant::Mutant,
     request::{Batch, REQUEST_BYTES_MAX},
     state::State,
 };
@@ -284,7 +283,7 @@ impl State {
     /// Stores a batch if it is the decided one.
     pub(super) fn on_batch(&mut self, sequence: Sequence, batch: Batch, out: &mut Effects<Pbft>) {
         let Some(digest) = self.missing_batch(sequence) else { return };
-        if digest == batch.digest() || self.config.has_bug(Mutant::BatchUnchecked) {
+        if digest == batch.digest() {
             self.store_batch(sequence, digest, batch, out);
             self.execute(out);
         }

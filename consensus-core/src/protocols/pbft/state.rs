@@ -2,8 +2,6 @@
 
 use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     changes::Changes,
@@ -19,7 +17,6 @@ use super::{
         Commit, CommitProof, Executed, Message, NewView, Sequence, Signed, StableCheckpoint, View,
         ViewChange, Watermark,
     },
-    mutant::Mutant,
     record::Record,
     request::{Batch, Request},
     request_pool::RequestPool,
@@ -30,7 +27,6 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::mutant,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -259,7 +255,6 @@ impl State {
     }
 
     fn waits_for_disk(&self, message: &Message) -> bool {
-        mutant! { if wrong::skips_durability(&self.config, message) { return false } }
         match message {
             Message::PrePrepare(..)
             | Message::Prepare(_)
@@ -305,7 +300,6 @@ impl State {
     pub(super) fn on_evidence(&mut self, evidence: Evidence, out: &mut Effects<Pbft>) {
         if self.evidence.contains_key(&evidence.replica())
             || !evidence.is_valid(self.config.verifier())
-                && !self.config.has_bug(Mutant::EvidenceUnchecked)
         {
             return;
         }

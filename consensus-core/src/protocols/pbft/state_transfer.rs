@@ -9,7 +9,6 @@ use super::{
     checkpoints::HostState,
     keys::Digest,
     message::{Checkpoint, Message, Sequence, StatePart},
-    mutant::Mutant,
     part_digests::{PartDigests, part_digest},
     state::State,
 };
@@ -107,9 +106,7 @@ impl State {
         let Some((snapshot, _)) = self.next_part().filter(|(_, next)| *next == part) else {
             return self.retry.patience.on_late_answer();
         };
-        if self.transfer.digests.last() != Some(&part_digest(&bytes, rest))
-            && !self.config.has_bug(Mutant::StateUnchecked)
-        {
+        if self.transfer.digests.last() != Some(&part_digest(&bytes, rest)) {
             return;
         }
         self.transfer.digests.push(rest);

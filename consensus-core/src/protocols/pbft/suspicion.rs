@@ -9,8 +9,6 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Pbft,
     message::{Message, Signed, Suspect, View},
@@ -18,8 +16,6 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::mutant,
-        node_mutant::Mutant as NodeMutant,
         sorted::{self, SortedMap},
         time::Time,
     },
@@ -139,7 +135,7 @@ impl State {
     /// Returns whether to leave this view because a peer has long been waiting for a later one. That
     /// peer does not vote until then, so the group tolerates one fault less.
     fn follows_lone_peer(&mut self) -> bool {
-        if self.view_changes.is_empty() || self.config.log.node_bugs().has(NodeMutant::LeftAlone) {
+        if self.view_changes.is_empty() {
             return false;
         }
         let limit = self.config.request_timeout() * ALONE_TIMEOUTS;
@@ -206,7 +202,6 @@ impl State {
             self.config.keyring().replicas().filter_map(wanted_by).collect();
         sorted::sort(&mut wanted);
         let faulty = self.config.keyring().faulty_max();
-        mutant! { let faulty = wrong::one_view_change_joined(&self.config, faulty) }
         wanted.into_iter().nth_back(faulty)
     }
 }

@@ -154,9 +154,7 @@ impl State {
         out: &mut Effects<Pbft>,
     ) -> Next<Pbft> {
         // Otherwise the primary could propose other batches for the positions before its first one.
-        if !self.config.has_bug(Mutant::NewViewWatermarkIgnored) {
-            self.raise_watermark(beginning.watermark, out);
-        }
+        self.raise_watermark(beginning.watermark, out);
         self.persist(Record::NewView(new_view.clone()), out);
         self.set_new_view(new_view);
         tracing::info!(view = self.view.0, primary = %self.primary(), "a new view begins");

@@ -2,14 +2,12 @@
 
 use std::hash::Hasher;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
-    Raft, follower::Follower, leader::Leader, message::Message, mutant::Mutant,
-    pre_candidate::PreCandidate, state::State, transfer::CampaignTrigger,
+    Raft, follower::Follower, leader::Leader, message::Message, pre_candidate::PreCandidate,
+    state::State, transfer::CampaignTrigger,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         membership::voters::NodeId,
         process::{Effect, Effects, Input, Token},
@@ -53,7 +51,7 @@ impl Candidate {
                     last_term: state.log.last_term(),
                     transfer,
                 },
-                after: (!state.has_bug(Mutant::CampaignNotDurable)).then_some(own_vote),
+                after: Some(own_vote),
             });
         }
         candidate
@@ -75,7 +73,6 @@ impl Candidate {
             }
             Some(proof) => {
                 let next = Self::campaign(CampaignTrigger::TimedOut(proof), state, now, out);
-                mutant! { let next = wrong::tally_kept_across_terms(state, self, next) }
                 Next::Become(next.into())
             }
             None => Next::Stay,
@@ -102,7 +99,6 @@ impl Candidate {
             Message::Vote { .. } => {
                 // The candidate has voted for itself in this term.
                 let granted = false;
-                mutant! { let granted = wrong::candidate_votes_for_another(state, granted) }
                 let reply = Message::VoteReply { term: state.term(), granted };
                 state.reply(from, reply, out);
                 Next::Stay
@@ -137,11 +133,10 @@ impl Candidate {
         granted: bool,
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
-        mutant! { let from = wrong::duplicate_votes_count(state, &self.tally, from) }
         if state.membership().is_voter(from) {
             self.tally.count(from, granted);
         }
-        match state.quorum(Mutant::VoteQuorumOffByOne).verdict(&self.tally) {
+        match state.quorum().verdict(&self.tally) {
             Verdict::Won => Next::Become(Leader::new(Elected(()), state, now, out).into()),
             Verdict::Lost => Next::Become(Follower::new().into()),
             Verdict::Pending => Next::Stay,

@@ -19,7 +19,7 @@ use std::{
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{Raft, leader::Leader, message::Payload, mutant::Mutant, state::State};
+use super::{Raft, leader::Leader, message::Payload, state::State};
 use crate::{
     base::{bug_switch::mutant, time::Time},
     contract::{
@@ -123,7 +123,7 @@ impl Leader {
             return Err(SubmitError::Transferring { to });
         }
         let present = state.membership().clone();
-        if !self.is_settled(state) && !state.has_bug(Mutant::ChangesOverlap) {
+        if !self.is_settled(state) {
             // A repeated request for the running change is not another change.
             let same = change.is_done(&present.after_joint());
             return if same {
@@ -220,11 +220,10 @@ impl Leader {
             return;
         }
         let at = state.membership_index();
-        let is_committed = at <= state.committed() || state.has_bug(Mutant::JointLeftEarly);
+        let is_committed = at <= state.committed();
         if !is_committed || state.committed() < self.noop() {
             return;
         }
-        mutant! { wrong::track_members_on_commit(state, self, out) }
         if state.membership().is_joint() {
             // Both halves have committed the joint configuration. Every later leader completes the
             // change (RAFT-P31, R15).
@@ -236,7 +235,7 @@ impl Leader {
         self.drop_removed_members(state, now, out);
         self.promote(state, now, out);
         let Changes { waiting, notify_removed_until, steps_down_at, .. } = &self.changes;
-        let is_promoting = !self.is_settled(state) && !state.has_bug(Mutant::PromotionUnfinished);
+        let is_promoting = !self.is_settled(state);
         let waits =
             is_promoting || !waiting.is_empty() || state.membership().joining().next().is_some();
         self.changes.at_rest = !waits && notify_removed_until.is_none() && steps_down_at.is_none();

@@ -29,12 +29,6 @@ impl CheckQuorum {
         self.answered.insert(follower);
     }
 
-    /// Returns the time of the last check, for a known bug.
-    #[cfg(feature = "mutants")]
-    pub(super) fn last_check(&self, period: Duration) -> Time {
-        self.due - period
-    }
-
     /// Checks, if due, whether a majority under `membership` has answered since the last check.
     /// Returns false if not, and `grace` has passed too. The leader counts itself if it is a voter.
     pub(super) fn has_majority(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{mutant::Mutant, progress::Window};
 use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
+    base::bug_switch::Bugs,
     contract::{
         membership::{Membership, voters::NodeId},
         process::{Address, GroupId, RoleId},
@@ -46,7 +46,6 @@ pub struct Config {
     tail_bytes: usize,
     catch_up_bytes: usize,
     bugs: Bugs<Mutant>,
-    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 impl Config {
@@ -96,7 +95,6 @@ impl Config {
                 // About as many bytes as are written while a snapshot is sent.
                 catch_up_bytes: 128 << 20,
                 bugs: Bugs::default(),
-                node_bugs: Bugs::default(),
             },
         }
     }
@@ -494,15 +492,6 @@ impl Builder {
     #[must_use]
     pub fn mutant(mut self, mutant: Mutant) -> Self {
         self.config.bugs = Bugs::only(mutant);
-        self
-    }
-
-    /// Switches on a known bug that is listed with those of whole nodes.
-    #[cfg(feature = "mutants")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn node_mutant(mut self, mutant: NodeMutant) -> Self {
-        self.config.node_bugs = Bugs::only(mutant);
         self
     }
 

@@ -3,11 +3,9 @@
 //! A configuration takes effect when its entry is appended, committed or not. It loses effect when
 //! the entry is deleted.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{Raft, mutant::Mutant, state::State};
+use super::{Raft, state::State};
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -82,17 +80,12 @@ impl State {
     /// Returns the latest configuration in the log, committed or not: it is the one in effect
     /// (dissertation 4.1).
     pub fn membership(&self) -> &Membership {
-        mutant! { if let Some(committed) = wrong::configured_on_commit(self) { return committed } }
         self.configurations.latest().1
     }
 
-    /// Returns the quorum under the current configuration. `off_by_one` is the bug with which one
-    /// voter less is enough for the caller.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(super) fn quorum(&self, off_by_one: Mutant) -> Quorum<'_> {
-        let quorum = Quorum::of(self.membership());
-        mutant! { let quorum = wrong::quorum_too_small(self, off_by_one, quorum) }
-        quorum
+    /// Returns the quorum under the current configuration.
+    pub(super) fn quorum(&self) -> Quorum<'_> {
+        Quorum::of(self.membership())
     }
 
     /// Returns the configuration in effect at `index` of the log.
@@ -130,9 +123,8 @@ impl State {
         let is_witness = membership.is_witness(id) || self.is_witness();
         let is_open = self.membership_index() > self.committed();
         let is_needed = is_open && self.configurations.previous().is_voter(id);
-        let gives_up = self.has_bug(Mutant::RemovedNeverCampaigns);
-        (membership.is_voter(id) || is_needed && !gives_up)
-            && (!is_witness || self.has_bug(Mutant::WitnessLeads))
+        (membership.is_voter(id) || is_needed)
+            && !is_witness
             // A replica that lost its state and waits for a snapshot cannot lead.
             && !self.is_lost()
     }

@@ -16,7 +16,7 @@ use super::{
     transfer::CampaignTrigger,
 };
 use crate::{
-    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -83,7 +83,6 @@ impl Follower {
             }
             Message::Vote { last_index, last_term, .. } => {
                 let log_end = (last_index, last_term);
-                mutant! { let log_end = wrong::transfer_vote_unchecked(state, &message, log_end) }
                 self.on_vote(state, now, from, log_end, out);
             }
             Message::Append { prev_index, prev_term, entries, commit, .. } => {
@@ -146,7 +145,6 @@ impl Follower {
 
     /// Follows the leader of the current term, which sent a message, and resets the election timer.
     fn on_leader(&mut self, state: &mut State, now: Time, leader: NodeId, out: &mut Effects<Raft>) {
-        mutant! { wrong::vote_forgotten_under_leader(state) }
         state.follow(Some(leader), out);
         state.on_leader_message(now);
     }
@@ -183,12 +181,10 @@ impl Follower {
         // A replica with a full disk or a large backlog takes no entries. It sends no answer, and
         // the leader retries.
         if (state.storage_full() || state.behind) && !missing.is_empty() {
-            mutant! { wrong::full_disk_acknowledges(state, leader, covered, out) }
             return;
         }
 
         if !missing.is_empty() {
-            mutant! { wrong::delete_then_append(state, after, out) }
             state.append(after, missing, out);
         }
         state.commit_to(commit, |_| None, out);
@@ -224,8 +220,7 @@ impl Follower {
     ) {
         // The leader has committed this index. If the entry here is of its term, the two logs are
         // equal up to that entry (5.3).
-        let is_matching = state.log.term_at(index) == TermAt::Known(state.term());
-        if is_matching || state.config.node_bugs.has(NodeMutant::ReadIndexCommitsUnmatched) {
+        if state.log.term_at(index) == TermAt::Known(state.term()) {
             state.commit_to(index.min(state.log.last_index()), |_| None, out);
         }
         self.reads.on_reply(state, now, id, index, out);
@@ -277,9 +272,8 @@ impl Append {
         let indexes = (self.prev_index.next().0..).map(Index);
         let is_held = |(entry, index): &(&Entry, Index)| state.log.matches(*index, entry.term);
         let held = self.entries.iter().zip(indexes).take_while(is_held).count();
-        mutant! { let held = wrong::held_entries(state, &self, held) }
+        mutant! { let held = wrong::held_entries(state, held) }
         let after = Index(self.prev_index.0 + held as u64);
-        mutant! { let after = wrong::gap_accepted(state, after) }
         self.entries.drain(..held);
         (after, self.entries)
     }

@@ -89,7 +89,6 @@ impl Leader {
             quiescence: Quiescence::default(),
             changes: Changes::begin(now, state.config.election_timeout()),
         };
-        mutant! { wrong::followers_assumed_equal(state, &mut leader) }
         state.clear_lease_block();
         state.lease = Lease::begin(leader.noop);
         state.follow(Some(state.id()), out);
@@ -210,7 +209,7 @@ impl Leader {
         }
 
         if let Some(to) = state.transfers_to() {
-            return self.refuse_during_transfer(state, to, submissions, out);
+            return self.refuse_during_transfer(to, submissions, out);
         }
 
         let limit = state.config.proposals_max();
@@ -325,9 +324,7 @@ impl Leader {
             AppendResult::Conflict { hint, hint_term, .. } => {
                 // Entries of a later term than the follower's entry cannot agree with it (5.3).
                 let agree = state.log.may_agree(hint, hint_term);
-                mutant! { let agree = wrong::probes_purged_log(state, hint, hint_term, agree) }
                 progress.on_conflict(agree);
-                mutant! { wrong::after_conflict(state, progress, agree) }
             }
         }
         replicate(state, from, progress, out);
@@ -351,9 +348,8 @@ impl Leader {
         }
         ask_about_overdue(state, from, progress, round, out);
         progress.on_heartbeat(round);
-        mutant! { wrong::heartbeat_reply_advances_match(state, progress) }
         replicate(state, from, progress, out);
-        self.on_promise(state, now, from, round, promise);
+        self.on_promise(state, from, round, promise);
         self.advance_reads(state, now, out);
     }
 
@@ -364,8 +360,7 @@ impl Leader {
             return;
         }
         let stored_by = |node| if node == state.id() { state.stable() } else { self.matched(node) };
-        mutant! { let stored_by = |node| wrong::stored_by(state, self, node, stored_by(node)) }
-        let held = state.quorum(Mutant::CommitQuorumOffByOne).reached(stored_by);
+        let held = state.quorum().reached(stored_by);
         if held <= state.committed() {
             return;
         }
@@ -445,7 +440,6 @@ impl Step<Raft> for Leader {
             mutant! { let error = wrong::lost_lead_denies_commands(state, error) }
             out.push(Effect::Answer { ticket, error });
         }
-        mutant! { wrong::deposed_leader_answers_reads(state, &mut self.reads, out) }
         for ticket in self.changes.drain() {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
         }

@@ -61,12 +61,10 @@ impl Leader {
                 if !self.reads.start(now, state.committed()) {
                     return;
                 }
-                mutant! { wrong::read_round_reused(state, &mut self.reads) }
                 self.broadcast_heartbeat(state, now, out);
                 // The only voter is a majority already, so the round is confirmed at once.
                 continue;
             };
-            mutant! { let asked_at = wrong::stale_timed_at_reply(state, asked_at, now) }
             state.confirm(asked_at, at);
             for ticket in reads.tickets {
                 out.push(Effect::ReadReady { ticket, at });
@@ -79,7 +77,7 @@ impl Leader {
 
     /// Returns the latest round of heartbeats that a majority has answered.
     fn round_of_quorum(&self, state: &State) -> u64 {
-        state.quorum(Mutant::ReadQuorumOffByOne).reached(|node| {
+        state.quorum().reached(|node| {
             if node == state.id() {
                 return self.reads.round();
             }
@@ -103,7 +101,6 @@ impl Leader {
         // Reads that must not depend on clocks are sent in requests with `lease` unset.
         let level = if lease { ReadLevel::Lease } else { ReadLevel::Linearizable };
         let from_lease = state.allows_lease(level) && self.can_answer_from_lease(state, now);
-        mutant! { let from_lease = from_lease || wrong::skips_confirmation(state, is_first) }
         if from_lease {
             reply_read_index(state, follower, id, state.committed(), out);
             return;
@@ -124,7 +121,7 @@ impl Leader {
 
 /// Returns whether this replica and one other are a majority of every active set of voters.
 fn is_quorum_with(state: &State, other: NodeId) -> bool {
-    let quorum = state.quorum(Mutant::ReadQuorumOffByOne);
+    let quorum = state.quorum();
     mutant! { let quorum = wrong::read_pair_of_new_voters(state, quorum) }
     quorum.reached(|node| node == state.id() || node == other)
 }

@@ -23,11 +23,9 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{config::Config, leader::Leader, mutant::Mutant, state::State};
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{log::Index, membership::voters::NodeId, read::ReadLevel},
     protocols::leadership::{HeartbeatRounds, lease_length},
 };
@@ -59,7 +57,6 @@ impl Config {
     /// that member's clock.
     fn lease_length(&self) -> Duration {
         let drift = self.clock_drift();
-        mutant! { let drift = wrong::lease_ignores_drift(self, drift) }
         lease_length(self.election_timeout(), drift)
     }
 }
@@ -78,15 +75,14 @@ impl State {
             return None;
         }
         // Until an entry of this term is committed, the commit index may be too low (RAFT-P16).
-        let is_first = self.committed() < self.lease.noop;
-        if is_first && !self.has_bug(Mutant::LeaseBeforeFirstCommit) {
+        if self.committed() < self.lease.noop {
             return None;
         }
         if self.may_be_succeeded() && !self.has_bug(Mutant::LeaseThroughTransfer) {
             return None;
         }
         let promised = &self.lease.promised;
-        Some(self.quorum(Mutant::LeaseQuorumOffByOne).reached(|node| {
+        Some(self.quorum().reached(|node| {
             if node == self.id() {
                 Time::MAX
             } else {
@@ -99,8 +95,7 @@ impl State {
     pub(super) fn allows_lease(&self, level: ReadLevel) -> bool {
         match level {
             ReadLevel::Lease => true,
-            ReadLevel::Linearizable => self.has_bug(Mutant::LeaseServesLinearizable),
-            ReadLevel::Stale { .. } | ReadLevel::After { .. } => false,
+            ReadLevel::Linearizable | ReadLevel::Stale { .. } | ReadLevel::After { .. } => false,
         }
     }
 
@@ -123,27 +118,22 @@ impl Leader {
     }
 
     /// Records the promise in a voter's answer to the heartbeats of `round`.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn on_promise(
         &self,
         state: &mut State,
-        now: Time,
         voter: NodeId,
         round: u64,
         promise: Option<Duration>,
     ) {
-        mutant! { let promise = wrong::lease_counts_unpromised(state, promise) }
         // The shorter of the two declared lengths applies.
         let (Some(own), Some(theirs)) = (state.promise(), promise) else { return };
         let Some(sent) = state.lease.rounds.began(round) else { return };
-        mutant! { let sent = wrong::lease_timed_at_answer(state, sent, now) }
         let until = state.lease.promised.entry(voter).or_default();
         *until = (*until).max(sent + own.min(theirs));
     }
 
     /// Tells whether the leader may answer lease reads without contacting other nodes.
     pub(super) fn can_answer_from_lease(&self, state: &State, now: Time) -> bool {
-        mutant! { let now = wrong::lease_checked_by_timer(state, self, now) }
         state.holds_lease(now)
     }
 }

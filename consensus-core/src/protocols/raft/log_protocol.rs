@@ -64,7 +64,6 @@ impl LogProtocol for Raft {
         #[cfg(feature = "mutants")]
         let builder = match config.bug {
             Some(crate::protocols::mutants::Bug::Raft(mutant)) => builder.mutant(mutant),
-            Some(crate::protocols::mutants::Bug::Node(mutant)) => builder.node_mutant(mutant),
             Some(_) | None => builder,
         };
         Ok(builder.build()?)

@@ -132,7 +132,7 @@ pub use state::State;
 
 pub use crate::protocols::leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing};
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     client::Admin,
     contract::{
         error::RecoverError,
@@ -309,7 +309,6 @@ impl Seated for Raft {
         if state.ignores_campaign(message, now) {
             return None;
         }
-        mutant! { if wrong::later_reply_counts(state, message) { return None } }
         if rested {
             state.reset_election_timer(now);
         }

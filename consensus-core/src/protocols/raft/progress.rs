@@ -100,12 +100,6 @@ impl Progress {
         std::mem::replace(&mut self.announced_commit, index) < index
     }
 
-    /// Assumes without an answer that the logs agree up to `last`, for a known bug.
-    #[cfg(feature = "mutants")]
-    pub(super) fn assume_matched(&mut self, last: Index) {
-        self.matched = last;
-    }
-
     /// Returns the last index at which the follower's log is known to agree.
     pub fn matched(&self) -> Index {
         self.matched

@@ -30,7 +30,6 @@ use super::{
     follower::Follower,
     leader::Leader,
     message::{Message, SnapshotResult},
-    mutant::Mutant,
     state::State,
 };
 use crate::{
@@ -146,8 +145,7 @@ impl Leader {
         for (peer, progress) in &self.progress {
             // An unreachable follower that lacks entries may commit only those that it is known to
             // have.
-            let unbounded = state.has_bug(Mutant::HeartbeatCommitUnbounded);
-            let message = if progress.matched() == commit || unbounded {
+            let message = if progress.matched() == commit {
                 Message::Rest { term, commit }
             } else {
                 self.heartbeat(state, progress)

@@ -2,17 +2,16 @@
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{Raft, message::Message, mutant::Mutant, state::State};
+use super::{Raft, message::Message, state::State};
+#[cfg(feature = "mutants")]
+use crate::protocols::leadership::ReadBug;
 use crate::{
-    base::bug_switch::mutant,
     contract::{
         membership::voters::NodeId,
         process::{Effect, Effects},
     },
     protocols::leadership::{Confirmed, ReadSettings, ReadState},
 };
-#[cfg(feature = "mutants")]
-use crate::{contract::log::Index, protocols::leadership::ReadBug};
 
 /// With so many requests for a read index in flight, a read seldom waits for an earlier one.
 const READ_REQUESTS_MAX: usize = 16;
@@ -43,14 +42,11 @@ impl ReadState for State {
     }
 
     fn next_read_id(&mut self) -> u64 {
-        if !self.has_bug(Mutant::ReadIdReused) {
-            self.read_id += 1;
-        }
+        self.read_id += 1;
         self.read_id
     }
 
     fn read_requests_max(&self) -> usize {
-        mutant! { if let Some(limit) = wrong::read_requests_max(self) { return limit } }
         READ_REQUESTS_MAX
     }
 
@@ -62,11 +58,6 @@ impl ReadState for State {
             message: Message::ReadIndex { term: self.term(), id, lease },
             after: self.term_barrier(),
         });
-    }
-
-    #[cfg(feature = "mutants")]
-    fn read_at(&self, index: Index) -> Index {
-        wrong::follower_reads_at_log_end(self, index)
     }
 
     #[cfg(feature = "mutants")]

@@ -1,12 +1,8 @@
 //! Rebuilds a replica's state from its records.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{
-    config::Config, log::TermAt, message::Term, mutant::Mutant, record::Record, state::State,
-};
+use super::{config::Config, log::TermAt, message::Term, record::Record, state::State};
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{error::RecoverError, log::Index, process::Token},
     storage::snapshot::Cut,
 };
@@ -38,11 +34,10 @@ impl State {
         }
         // Checked at the end, since the record of the entry's own term may have been deleted after
         // that of a later term was written.
-        if state.log.last_term() > state.term && !state.has_bug(Mutant::TermNotDurable) {
+        if state.log.last_term() > state.term {
             let reason = "the log has an entry of a later term than the replica's";
             return contradiction(state.durable, reason);
         }
-        mutant! { wrong::configuration_forgotten(&mut state) }
         state.stable = state.log.last_index();
         state.committed = state.snapshots.covered();
         // The only voter campaigns at once, since it needs no other votes.
@@ -64,13 +59,11 @@ impl Replay {
                 }
                 state.term = term;
                 state.voted_for = voted_for;
-                mutant! { wrong::vote_forgotten_on_restart(state) }
                 state.vote_token = token;
             }
             Record::Append { after, entries } => {
                 self.restart_after_gap(token, after)?;
                 let state = &mut self.state;
-                mutant! { let entries = wrong::overwritten_tail_returns(state, after, entries) }
                 state.write(token, after, entries);
             }
             Record::Snapshot { cut, replaces } => self.cover(token, cut, replaces)?,

@@ -26,7 +26,7 @@ impl State {
     pub(super) fn is_admissible(&self, from: NodeId, message: &Message) -> bool {
         let campaigns = matches!(message, Message::PreVote { .. } | Message::Vote { .. });
         let is_gone = || self.membership_at(self.committed()).is_retired(from);
-        from != self.id() && self.could_have_been_sent(message) && !(campaigns && is_gone())
+        from != self.id() && message.is_plausible() && !(campaigns && is_gone())
     }
 
     /// Tells whether a message is handled: it is admitted and of the current term. The sender of a
@@ -39,9 +39,6 @@ impl State {
     ) -> bool {
         if !self.is_admissible(from, message) {
             return false;
-        }
-        if self.ignores_wrong_term(message) {
-            return true;
         }
         if message.term() < self.term() {
             self.answer_stale(from, message, out);

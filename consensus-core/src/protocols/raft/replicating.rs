@@ -1,18 +1,15 @@
 //! The messages that a leader sends on its own to its followers (5.3): entries and heartbeats.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Raft, Term,
     leader::Leader,
     log::TermAt,
     message::{Entry, Message},
-    mutant::Mutant,
     progress::Progress,
     state::State,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -122,10 +119,7 @@ impl Leader {
 
     /// Makes the heartbeat for a follower with this progress.
     pub(super) fn heartbeat(&self, state: &State, progress: &Progress) -> Message {
-        let mut commit = state.committed();
-        if !state.has_bug(Mutant::HeartbeatCommitUnbounded) {
-            commit = commit.min(progress.matched());
-        }
+        let commit = state.committed().min(progress.matched());
         Message::Heartbeat { term: state.term(), commit, round: self.reads.round() }
     }
 }
@@ -139,8 +133,7 @@ impl State {
     /// may need that vote. The learner itself could not campaign, since in its own log it is not a
     /// voter yet.
     fn last_sendable_index(&self, peer: NodeId) -> Index {
-        let is_learner = self.membership().is_learner(peer) && !self.has_bug(Mutant::LearnerAhead);
-        if is_learner { self.committed() } else { self.log.last_index() }
+        if self.membership().is_learner(peer) { self.committed() } else { self.log.last_index() }
     }
 }
 
@@ -166,7 +159,7 @@ pub(super) fn replicate(
     if membership.is_learner(peer) && membership.is_witness(peer) && !strips {
         return;
     }
-    let needs_no_body = strips || state.has_bug(Mutant::BodyWithheld);
+    let needs_no_body = strips;
     // The follower has become a witness during the transfer, and no longer needs the snapshot's
     // body.
     let has_body = progress.bodyless_manifest().is_none();
@@ -191,7 +184,6 @@ pub(super) fn replicate(
             if strips { batch.iter().map(Entry::stripped).collect() } else { batch.to_vec() };
         let sent = Index(prev_index.0 + entries.len() as u64);
         progress.on_sent(sent, entries.iter().map(|entry| entry.payload.size()).sum());
-        mutant! { wrong::sent_counts_as_matched(state, progress, sent) }
         send_append(state, peer, prev_index, prev_term, entries, out);
     }
     while let Some((snapshot, part)) = progress.next_part(state.config.snapshot_window()) {

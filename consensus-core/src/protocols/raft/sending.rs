@@ -1,6 +1,9 @@
 //! How a replica sends answers, and what must be durable before.
 
+#[cfg(feature = "mutants")]
+use super::wrong;
 use super::{Raft, message::Message, state::State};
+use crate::base::bug_switch::mutant;
 use crate::contract::{
     membership::voters::NodeId,
     process::{Effect, Effects},
@@ -9,7 +12,8 @@ use crate::contract::{
 impl State {
     /// Sends `message` once everything that it promises is durable.
     pub(super) fn reply(&self, to: NodeId, message: Message, out: &mut Effects<Raft>) {
-        let after = if self.skips_durability(&message) { None } else { self.barrier() };
+        let after = self.barrier();
+        mutant! { let after = wrong::not_durable(self, &message, after) }
         out.push(Effect::Send { to: self.config.peer(to), message, after });
     }
 

@@ -27,7 +27,6 @@ use super::{
     configurations::Configurations,
     log::TermAt,
     message::{ALL_PARTS, AppendResult, Message, SnapshotResult, Term},
-    mutant::Mutant,
     progress::Progress,
     record::Record,
     state::State,
@@ -141,7 +140,7 @@ impl State {
             return false;
         };
         let term = Term(saved.cut.term);
-        let is_later = term > self.term && !self.has_bug(Mutant::SnapshotAheadOfTerm);
+        let is_later = term > self.term;
         if is_later {
             self.adopt_term(term, now, out);
         }
@@ -194,13 +193,12 @@ impl State {
         }
         let membership = self.membership_at(self.committed).clone();
         // A joining replica does not know the membership until it has the entry that adds it.
-        if membership.is_empty() && !self.has_bug(Mutant::SnapshotOfUnknownMembership) {
+        if membership.is_empty() {
             return;
         }
         self.snapshots.taking = Some(self.committed);
         self.snapshots.note_attempt(self.committed);
         let cut = Cut { index: self.committed, term: term.0, membership };
-        mutant! { wrong::compacts_before_snapshot(self, &cut, out) }
         out.push(Effect::Snapshot(Order::Take(cut)));
     }
 
@@ -253,7 +251,6 @@ impl State {
         self.snapshots.sendable = Some(saved.clone());
         if index > covered {
             let replaces = !holds;
-            mutant! { let replaces = replaces || wrong::matching_suffix_wiped(self, index) }
             self.persist_log_start(saved.cut.clone(), replaces, out);
             if replaces {
                 self.replace_log(saved, out);
@@ -271,9 +268,7 @@ impl State {
         // restart needs this one until the next snapshot's record is durable, however many
         // snapshots are taken in between.
         let mut used = used.to_vec();
-        if !self.has_bug(Mutant::PrunedWhileNeeded) {
-            used.push(saved.id);
-        }
+        used.push(saved.id);
         self.snapshots.pruning = Some((self.persisting, used));
     }
 
@@ -289,7 +284,6 @@ impl State {
     /// end.
     fn replace_log(&mut self, saved: &Saved, out: &mut Effects<Raft>) {
         let Cut { index, term, .. } = saved.cut;
-        mutant! { let term = wrong::snapshot_of_present_term(self, term) }
         mutant! { let tail = wrong::conflicting_tail_kept(self, index) }
         self.start_log(&saved.cut, Term(term));
         mutant! { wrong::put_tail_back(self, tail) }
@@ -306,7 +300,6 @@ impl State {
     pub(super) fn persist_log_start(&mut self, cut: Cut, replaces: bool, out: &mut Effects<Raft>) {
         let index = cut.index;
         let record = Record::Snapshot { cut: cut.clone(), replaces };
-        mutant! { if replaces && wrong::install_not_recorded(self, &cut) { return } }
         let token = self.persist(record, out);
         self.snapshots.cover(cut);
         let last = if replaces { index } else { self.log.last_index() };
@@ -347,9 +340,7 @@ impl State {
     /// `cut`.
     pub(super) fn start_log(&mut self, cut: &Cut, term: Term) {
         self.log.reset(cut.index, term);
-        if !self.has_bug(Mutant::MembershipNotRestored) {
-            self.configurations = Configurations::new(cut.index, cut.membership.clone());
-        }
+        self.configurations = Configurations::new(cut.index, cut.membership.clone());
     }
 
     /// Compacts the log in memory up to `index`.
@@ -386,7 +377,6 @@ impl State {
         if self.install_as_witness(leader, snapshot, part, &bytes, out) {
             return;
         }
-        mutant! { wrong::snapshot_acknowledged_early(self, leader, index, out) }
         out.push(Effect::Snapshot(Order::Store { from: leader, snapshot, part, bytes }));
     }
 
@@ -435,10 +425,8 @@ impl State {
     /// Compacts all committed entries, as a witness does.
     pub(super) fn compact_as_witness(&mut self, out: &mut Effects<Raft>) {
         let upto = self.committed;
-        mutant! { let upto = wrong::witness_lets_go_early(self, upto) }
         let Some(cut) = self.cut_at(upto) else { return };
-        let is_marked =
-            cut.membership.is_witness(self.id()) || self.has_bug(Mutant::PointNotMarked);
+        let is_marked = cut.membership.is_witness(self.id());
         if upto > self.snapshots.covered() && is_marked && !self.is_lost() {
             self.snapshots.note_attempt(upto);
             self.persist_log_start(cut, false, out);
@@ -498,9 +486,7 @@ impl State {
         let group = self.config.group();
         let is_named = |manifest: &Manifest| manifest.group == group && manifest.id() == snapshot;
         let Some(manifest) = manifest.filter(is_named) else { return false };
-        let is_marked = manifest.cut.membership.is_witness(self.id());
-        let accepts_anyway = !manifest.has_body() && self.has_bug(Mutant::BodyWithheld);
-        if !is_marked && !accepts_anyway {
+        if !manifest.cut.membership.is_witness(self.id()) {
             // A replica that stores commands cannot continue without a state.
             return !manifest.has_body();
         }

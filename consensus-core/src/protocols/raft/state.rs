@@ -78,7 +78,6 @@ impl State {
     pub(super) fn blank(config: Config, now: Time) -> Self {
         let timer = Timer::new(config.seed(), now);
         let read_id = config.reads_from();
-        mutant! { let read_id = wrong::read_ids_restart(&config, read_id) }
         let first = config.membership().clone();
         Self {
             config,
@@ -207,16 +206,13 @@ impl State {
         self.term = term;
         self.voted_for = None;
         self.follow(None, out);
-        if !self.has_bug(Mutant::TermNotDurable) {
-            self.persist_vote(out);
-        }
+        self.persist_vote(out);
     }
 
     /// Starts the next term with this replica's vote for itself. The vote counts once the returned
     /// record is durable.
     pub(super) fn start_term(&mut self, out: &mut Effects<Raft>) -> Token {
         let term = self.term.next();
-        mutant! { let term = wrong::term_led_twice(self, term) }
         self.term = term;
         self.voted_for = Some(self.id());
         self.follow(None, out);
@@ -290,9 +286,7 @@ impl State {
 
     pub(super) fn write(&mut self, token: Token, after: Index, entries: Vec<Entry>) {
         self.log.truncate_after(after);
-        if !self.has_bug(Mutant::ConfigurationNotRolledBack) {
-            self.configurations.truncate_after(after);
-        }
+        self.configurations.truncate_after(after);
         self.mark_unsynced_after(after);
         self.retained.append(token, after);
         self.extend(entries);
@@ -301,13 +295,9 @@ impl State {
     /// Notes that the entries after `after` are rewritten. Older records, durable or not, do not
     /// make the new entries durable (RAFT-P27).
     fn mark_unsynced_after(&mut self, after: Index) {
-        if !self.has_bug(Mutant::StableNotClamped) {
-            self.stable = self.stable.min(after);
-        }
-        if !self.has_bug(Mutant::UnsyncedNotClamped) {
-            for (_, last) in &mut self.unsynced {
-                *last = (*last).min(after);
-            }
+        self.stable = self.stable.min(after);
+        for (_, last) in &mut self.unsynced {
+            *last = (*last).min(after);
         }
     }
 
@@ -359,11 +349,9 @@ impl State {
         let log = self.retained.oldest().unwrap_or(self.vote_token);
         let replacement = self.retained.replacement().unwrap_or(self.vote_token);
         let needed = log.min(self.vote_token);
-        mutant! { let needed = wrong::compacts_log_with_vote(self, needed) }
         // Older records are deleted only when all that replace them are durable. Otherwise a crash
         // could lose both.
         let is_durable = replacement.max(self.vote_token) <= upto;
-        mutant! { let is_durable = is_durable || wrong::compacts_early(self, needed, upto) }
         if is_durable && needed > self.compacted {
             self.compacted = needed;
             out.push(Effect::Compact { before: needed });

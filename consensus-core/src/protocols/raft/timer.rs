@@ -2,7 +2,6 @@
 
 use super::{
     message::{Message, Term},
-    mutant::Mutant,
     state::State,
 };
 use crate::{base::time::Time, protocols::leadership::ElectionTimer};
@@ -50,9 +49,8 @@ impl State {
     /// a leader within the shortest election timeout (dissertation 4.2.3). It refuses them
     /// even if it knows that this leader has stepped down, since a lease may depend on it.
     pub(super) fn refuses_other_candidates(&self, now: Time) -> bool {
-        let forgets = self.has_bug(Mutant::LoyaltyForgotten) && self.leader().is_none();
         let leads = self.leader() == Some(self.id());
-        self.config.check_quorum() && (leads || self.heard_leader_recently(now) && !forgets)
+        self.config.check_quorum() && (leads || self.heard_leader_recently(now))
     }
 
     /// Tells whether a message of a leader arrived within the shortest election timeout.
@@ -68,7 +66,7 @@ impl State {
         let alone = self.membership().is_alone(self.id());
         let own = Some(self.id());
         let has_promised = self.term() > Term::default() && !(alone && self.voted_for() == own);
-        if has_promised && !self.has_bug(Mutant::PromiseForgottenOnRestart) {
+        if has_promised {
             self.timer.last_leader_message = Some(now);
         }
     }
@@ -77,8 +75,7 @@ impl State {
     /// candidate that the leader told to campaign, if its log is up to date (dissertation 4.2.3).
     pub(super) fn ignores_campaign(&self, campaign: &Message, now: Time) -> bool {
         let Message::Vote { last_index, last_term, transfer, .. } = campaign else { return false };
-        let electable = self.is_up_to_date(*last_index, *last_term)
-            || self.has_bug(Mutant::TransferVoteUnchecked);
+        let electable = self.is_up_to_date(*last_index, *last_term);
         let entitled = *transfer && electable;
         !entitled && self.refuses_other_candidates(now)
     }
@@ -96,9 +93,7 @@ impl State {
             && self.effective_priority().is_some();
         // While the leader is alive, the replica may not vote for itself either. The timer may have
         // been shortened.
-        let bound = self.config.check_quorum()
-            && self.heard_leader_recently(now)
-            && !self.has_bug(Mutant::OwnVoteUnbound);
+        let bound = self.config.check_quorum() && self.heard_leader_recently(now);
         (campaigns && !bound).then_some(TimedOut(()))
     }
 }

@@ -19,8 +19,6 @@ use std::{
     time::Duration,
 };
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Raft,
     fitness::HUNG_TIMEOUTS,
@@ -30,7 +28,7 @@ use super::{
     timer::TimedOut,
 };
 use crate::{
-    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         error::{SubmitError, TransferError},
         log::Index,
@@ -126,15 +124,12 @@ impl Leader {
     }
 
     /// Refuses commands during a transfer to `to`. The client must send them to the next leader.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn refuse_during_transfer(
         &mut self,
-        state: &mut State,
         to: NodeId,
         submissions: Vec<Submission>,
         out: &mut Effects<Raft>,
     ) {
-        mutant! { wrong::transfer_takes_refused(state, self, &submissions, out) }
         for Submission { ticket, .. } in submissions {
             out.push(Effect::Answer { ticket, error: SubmitError::Transferring { to } });
         }
@@ -221,12 +216,8 @@ impl Leader {
             return false;
         }
         // The others may lag. They may need a snapshot that only the successor has room to write.
-        let may_lag = !state.config.node_bugs.has(NodeMutant::FullLeaderStays);
-        let fit: BTreeSet<NodeId> = self
-            .transfer_candidates(state, now)
-            .filter(|successor| may_lag || successor.has_caught_up)
-            .map(|successor| successor.node)
-            .collect();
+        let fit: BTreeSet<NodeId> =
+            self.transfer_candidates(state, now).map(|successor| successor.node).collect();
         let membership = state.membership();
         let known = &self.transfer_candidates;
         let is_witness =
@@ -343,7 +334,6 @@ impl Leader {
             let error = TransferError::Aborted { to }.into();
             out.push(Effect::Answer { ticket, error });
         }
-        mutant! { wrong::lease_after_aborted_transfer(state) }
         if state.handover.lease_blocked_until > state.log.last_index() {
             // A late order to campaign then no longer matches the end of the follower's log.
             self.append(state, vec![Payload::NoOp], out);

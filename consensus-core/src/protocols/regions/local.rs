@@ -113,7 +113,6 @@ impl LocalReplicas {
         }
         // Only founders start with a membership. A later replica waits until the leader adds it.
         let first = if region.first.contains(&listed) { region.first.clone() } else { Vec::new() };
-        mutant! { let first = wrong::joiner_founds(map, region, first) }
         Some(LocalReplica { generation: listed.generation, first, is_deleted: false })
     }
 }

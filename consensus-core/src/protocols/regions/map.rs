@@ -4,14 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{Mutant, ReplicaId, replica_id::GENERATION_MAX};
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        sorted::SortedMap,
-    },
+    base::{bug_switch::Bugs, sorted::SortedMap},
     contract::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
@@ -464,8 +459,7 @@ impl RegionMap {
     /// one stays listed, and so keeps running, until the region has committed its removal.
     fn on_move(&mut self, group: GroupId, generation: u32, change: Move, members: &Membership) {
         let Some(region) = self.regions.get(&group) else { return };
-        let is_outdated =
-            region.generation != generation && !self.bugs.has(Mutant::OldPlanAccepted);
+        let is_outdated = region.generation != generation;
         if is_outdated || self.check_move(region, change, members).is_err() {
             return;
         }
@@ -475,11 +469,9 @@ impl RegionMap {
         if let Some(node) = change.to {
             // The new generation gives the replica an id that no earlier one on this node has had.
             let generation = region.generation;
-            mutant! { let generation = wrong::generation_reused(self.bugs, generation) }
             region.replicas.push(ReplicaId { node, generation });
         }
         region.moving = Some(change);
-        mutant! { wrong::dropped_before_removal(self.bugs, region) }
     }
 
     /// Replaces the move of a region by the opposite one. Just forgetting the move would not do,

@@ -6,15 +6,11 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     event::Op,
     graph::StepId,
-    mutant::Mutant,
     record::{Age, Epoch, Place},
 };
-use crate::base::bug_switch::{Bugs, mutant};
 
 /// The id of a saga. It is unique among all sagas that its coordinator ever runs.
 #[derive(
@@ -152,8 +148,8 @@ pub struct Row {
 
 impl Row {
     /// Decides about a request to execute the step.
-    fn admit_action(&mut self, round: u32, bugs: Bugs<Mutant>) -> Admission {
-        if self.undo != Progress::Absent && !bugs.has(Mutant::ActionAfterUndo) {
+    fn admit_action(&mut self, round: u32) -> Admission {
+        if self.undo != Progress::Absent {
             return Admission::Sealed;
         }
         if round > self.round {
@@ -171,12 +167,12 @@ impl Row {
     }
 
     /// Decides about a request to undo the step.
-    fn admit_undo(&mut self, round: u32, bugs: Bugs<Mutant>) -> Admission {
+    fn admit_undo(&mut self, round: u32) -> Admission {
         self.enter_undo_round(round);
         match &self.undo {
             Progress::Answered(answer) => Admission::Replay(answer.clone()),
             Progress::Running => Admission::Busy,
-            Progress::Absent => self.begin_undo(bugs),
+            Progress::Absent => self.begin_undo(),
         }
     }
 
@@ -190,14 +186,14 @@ impl Row {
         }
     }
 
-    pub(super) fn begin_undo(&mut self, bugs: Bugs<Mutant>) -> Admission {
+    pub(super) fn begin_undo(&mut self) -> Admission {
         let output = match &self.action {
             // The step is still being executed, so it is not known yet what must be undone.
             Progress::Running => return Admission::Busy,
             Progress::Answered(Answer::Done(output)) => Some(output.clone()),
             Progress::Absent | Progress::Answered(Answer::Rejected(_)) => None,
         };
-        if output.is_none() && !bugs.has(Mutant::UndoOfNothing) {
+        if output.is_none() {
             // The step has changed nothing, and later requests for it are refused.
             let nothing = Answer::Done(Bytes::new());
             self.undo = Progress::Answered(nothing.clone());
@@ -246,23 +242,9 @@ pub struct Barrier {
     heard: BTreeMap<CoordinatorId, Heard>,
     /// The steps, by the position of the saga and the number of the step.
     rows: BTreeMap<(CoordinatorId, Place, u16), Row>,
-    #[serde(skip)]
-    bugs: Bugs<Mutant>,
 }
 
 impl Barrier {
-    /// Enables a known bug.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        Self { bugs: Bugs::only(mutant), ..self }
-    }
-
-    /// Creates a barrier with the known bugs that are enabled, if any.
-    pub(crate) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
-        Self { bugs, ..Self::default() }
-    }
-
     /// Creates a barrier with only the data that is needed for one request. This is for
     /// participants that keep their memory in rows of a database. They must write the changed
     /// [`row`](Self::row) back in the same transaction as the effect.
@@ -270,7 +252,6 @@ impl Barrier {
         Self {
             heard: BTreeMap::from([(of.coordinator, heard)]),
             rows: BTreeMap::from([(of.row(), row)]),
-            bugs: Bugs::default(),
         }
     }
 
@@ -288,7 +269,7 @@ impl Barrier {
     pub fn admit(&mut self, of: Request) -> Admission {
         let key = of.key;
         let before = self.heard(of.coordinator);
-        if of.epoch < before.epoch && !self.bugs.has(Mutant::BarrierIgnoresEpoch) {
+        if of.epoch < before.epoch {
             return Admission::Stale { epoch: before.epoch };
         }
         let heard = before.and(of);
@@ -300,10 +281,9 @@ impl Barrier {
             return Admission::Sealed;
         }
         let row = self.rows.entry(of.row()).or_default();
-        mutant! { if let Some(verdict) = wrong::no_barrier(self.bugs, row, key) { return verdict } }
         match key.op {
-            Op::Action => row.admit_action(key.round, self.bugs),
-            Op::Undo => row.admit_undo(key.round, self.bugs),
+            Op::Action => row.admit_action(key.round),
+            Op::Undo => row.admit_undo(key.round),
         }
     }
 
@@ -334,7 +314,6 @@ impl Barrier {
 
     /// Removes the steps of all sagas before a position. These sagas have ended.
     fn remove_before(&mut self, coordinator: CoordinatorId, before: Place) {
-        mutant! { let before = wrong::barrier_forgets_oldest(self.bugs, before) }
         let ended = (coordinator, Place::default(), 0)..(coordinator, before, 0);
         self.rows.extract_if(ended, |_, _| true).for_each(drop);
     }

@@ -13,10 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     barrier::{EffectKey, SagaId},
-    mutant::Mutant,
     record::{Entry, Epoch, Place, Record, Seq},
 };
-use crate::base::bug_switch::Bugs;
 
 /// The reason why a record is not appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -51,23 +49,9 @@ pub struct Ledger {
     /// The sagas that waited for keys at that time, and have no log yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     waiting_at_restore: BTreeSet<SagaId>,
-    #[serde(skip)]
-    bugs: Bugs<Mutant>,
 }
 
 impl Ledger {
-    /// Enables a known bug.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        Self { bugs: Bugs::only(mutant), ..self }
-    }
-
-    /// Creates a ledger with the known bugs that are enabled, if any.
-    pub(crate) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
-        Self { bugs, ..Self::default() }
-    }
-
     /// Begins a new epoch. Executors of earlier epochs can no longer append.
     pub fn claim(&mut self) -> Epoch {
         self.epoch = Epoch(self.epoch.0 + 1);
@@ -105,7 +89,7 @@ impl Ledger {
         (digest, input): (u128, Bytes),
         parent: Option<EffectKey>,
     ) -> bool {
-        let is_new = !self.sagas.contains_key(&saga) || self.bugs.has(Mutant::BegunAnew);
+        let is_new = !self.sagas.contains_key(&saga);
         if is_new {
             let record = Record::Begun { digest, input, parent };
             let epoch = if self.waiting_at_restore.remove(&saga) { Epoch(0) } else { self.epoch };
@@ -133,17 +117,16 @@ impl Ledger {
     /// # Errors
     /// [`AppendError`]; then nothing has changed.
     pub fn append(&mut self, saga: SagaId, entry: Entry) -> Result<(), AppendError> {
-        if entry.epoch != self.epoch && !self.bugs.has(Mutant::AppendIgnoresEpoch) {
+        if entry.epoch != self.epoch {
             return Err(AppendError::Stale(self.epoch));
         }
         let log = self.log(saga);
         let next = log.last().map_or(Seq(1), |last| last.seq.next());
-        let ignores_seq = self.bugs.has(Mutant::AppendIgnoresSeq);
         let place = entry.seq.0.checked_sub(1).and_then(|at| usize::try_from(at).ok());
-        if place.and_then(|at| log.get(at)) == Some(&entry) && !ignores_seq {
+        if place.and_then(|at| log.get(at)) == Some(&entry) {
             return Ok(());
         }
-        if entry.seq != next && !ignores_seq {
+        if entry.seq != next {
             return Err(AppendError::OutOfPlace(next));
         }
         self.log_of(saga).push(entry);

@@ -11,26 +11,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{barrier::SagaId, mutant::Mutant};
-use crate::base::bug_switch::{Bugs, mutant};
+use super::barrier::SagaId;
 
 /// The queue of each key. The first saga in a queue holds the key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct LockQueues {
     queues: BTreeMap<String, VecDeque<SagaId>>,
     pub(super) keys: BTreeMap<SagaId, BTreeSet<String>>,
-    #[serde(skip)]
-    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl LockQueues {
-    /// Creates empty queues with the known bugs that are enabled, if any.
-    pub(super) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
-        Self { bugs, ..Self::default() }
-    }
-
     /// Returns whether no saga holds a key.
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty()
@@ -54,14 +44,7 @@ impl LockQueues {
         let keys = self.keys.get(&saga)?;
         // Every saga ahead in the queue counts, even if it waits for another key itself (29).
         let ahead = |key| self.ahead(saga, key);
-        mutant! { let ahead = |key| ahead(key).filter(|other| !wrong::overtakes(self, *other)) }
         keys.iter().find_map(|key| Some((key.as_str(), ahead(key).next()?)))
-    }
-
-    /// Returns all sagas that are ahead of a saga in the queues of its keys.
-    pub(super) fn all_ahead(&self, saga: SagaId) -> BTreeSet<SagaId> {
-        let keys = self.keys.get(&saga).into_iter().flatten();
-        keys.flat_map(|key| self.ahead(saga, key)).collect()
     }
 
     /// Returns the sagas that are ahead of a saga in the queue of a key.
@@ -73,9 +56,6 @@ impl LockQueues {
     /// Returns whether a saga would wait for itself, through other sagas, if it also waited for
     /// these keys.
     pub(super) fn causes_deadlock(&self, saga: SagaId, keys: &[String]) -> bool {
-        if self.bugs.has(Mutant::CircleUnseen) {
-            return false;
-        }
         let mut seen = BTreeSet::new();
         let mut next: Vec<SagaId> = keys.iter().flat_map(|key| self.ahead(saga, key)).collect();
         while let Some(other) = next.pop() {

@@ -30,15 +30,12 @@ mod event;
 mod graph;
 mod ledger;
 mod lock_queues;
-mod mutant;
 mod nested;
 mod pending_requests;
 mod planner;
 mod record;
 mod retry;
 mod state;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 pub use barrier::{
     Admission, Answer, Barrier, CoordinatorId, EffectKey, Heard, NoEffectKey, Progress, Recalled,
@@ -47,10 +44,6 @@ pub use barrier::{
 pub use event::{AttemptOutcome, Call, Effect, Event, Op};
 pub use graph::{Class, Graph, GraphError, STEPS_MAX, Step, StepId};
 pub use ledger::{AppendError, Ledger};
-#[cfg(not(feature = "mutants"))]
-pub(crate) use mutant::Mutant;
-#[cfg(feature = "mutants")]
-pub use mutant::Mutant;
 pub use nested::{NestedSagas, Parent, Start, StartError};
 pub use pending_requests::{Phase, UnderWay};
 pub use planner::Saga;

@@ -10,17 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     barrier::{EffectKey, SagaId},
     event::Op,
     ledger::{AppendError, Ledger},
     lock_queues::LockQueues,
-    mutant::Mutant,
     record::{Entry, Epoch, Order, Record},
 };
-use crate::base::bug_switch::{Bugs, mutant};
 
 impl SagaId {
     /// Returns the id of the saga that executes a step. It is the same for all attempts and all
@@ -114,24 +110,9 @@ pub struct NestedSagas {
     /// The nested sagas that were refused, by their parent. An earlier attempt that arrives late
     /// gets the same error.
     refused: BTreeMap<SagaId, BTreeMap<SagaId, StartError>>,
-    #[serde(skip)]
-    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl NestedSagas {
-    /// Enables a known bug.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        let bugs = Bugs::only(mutant);
-        Self { queues: LockQueues::with_bugs(bugs), bugs, ..self }
-    }
-
-    /// Creates an empty value with the known bugs that are enabled, if any.
-    pub(crate) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
-        Self { queues: LockQueues::with_bugs(bugs), bugs, ..Self::default() }
-    }
-
     /// Adds a saga. It begins as soon as no earlier saga holds or waits for its keys. An existing
     /// saga does not change, so that a repeated request begins it only once.
     ///
@@ -143,7 +124,7 @@ impl NestedSagas {
         saga: SagaId,
         start: Start,
     ) -> Result<(), StartError> {
-        if self.members.contains_key(&saga) && !self.bugs.has(Mutant::BegunAnew) {
+        if self.members.contains_key(&saga) {
             return Ok(());
         }
         let Start { digest, input, keys, refuses, parent } = start;
@@ -181,9 +162,7 @@ impl NestedSagas {
         parent: Option<SagaId>,
     ) -> Result<(), StartError> {
         let before = parent.and_then(|parent| self.refused.get(&parent)?.get(&saga));
-        if let Some(error) = before
-            && !self.bugs.has(Mutant::RefusalIsForgotten)
-        {
+        if let Some(error) = before {
             return Err(error.clone());
         }
         if refuses && let Some((key, holder)) = self.queues.first_locked(root, keys) {
@@ -212,7 +191,6 @@ impl NestedSagas {
     /// arrives while the step is being undone, or that comes from an executor that was replaced,
     /// must not start a saga.
     fn is_requested(&self, ledger: &Ledger, Parent { step: key, epoch }: Parent) -> bool {
-        mutant! { if let Some(runs) = wrong::begun_late(self, ledger, key.saga) { return runs } }
         if epoch != ledger.epoch() {
             return false;
         }
@@ -278,7 +256,6 @@ impl NestedSagas {
         if revokes && let Some(member) = self.members.get_mut(&saga) {
             member.has_ended = false;
         }
-        mutant! { wrong::keys_freed_on_the_way_back(self, ledger, saga) }
         Ok(())
     }
 
@@ -301,20 +278,16 @@ impl NestedSagas {
         let Some(Member { parent, root, .. }) = self.members.get(&saga).cloned() else {
             return Ok(removed);
         };
-        if !self.bugs.has(Mutant::CancelledBegins) {
-            self.waiting.remove(&(root, saga));
-        }
+        self.waiting.remove(&(root, saga));
         let is_kept = parent.is_some_and(|parent| self.members.contains_key(&parent));
-        if is_kept && !self.bugs.has(Mutant::EndedIsForgotten) {
+        if is_kept {
             if let Some(member) = self.members.get_mut(&saga) {
                 member.has_ended = true;
             }
-            mutant! { wrong::keys_freed_by_step(self, ledger, root) }
             return Ok(removed);
         }
         self.remove_tree(ledger, saga, epoch, &mut removed)?;
         let is_last = !self.sizes.contains_key(&root);
-        mutant! { let is_last = is_last || wrong::keys_freed_by_abandoning(self.bugs, saga, root) }
         if is_last {
             self.release_keys(ledger, root);
         }
@@ -387,12 +360,6 @@ impl NestedSagas {
     /// Returns whether a saga has ended, but is kept because its parent may have to undo it.
     pub fn rests(&self, saga: SagaId) -> bool {
         self.members.get(&saga).is_some_and(|member| member.has_ended)
-    }
-
-    /// Returns for each waiting saga those before it in the queues of its keys. All are identified
-    /// by their root sagas.
-    pub(crate) fn ahead(&self) -> BTreeMap<SagaId, BTreeSet<SagaId>> {
-        self.waiting.keys().map(|(root, _)| (*root, self.queues.all_ahead(*root))).collect()
     }
 
     /// Returns whether no sagas are left: none is waiting, and all keys are free.

@@ -4,10 +4,8 @@ use bytes::Bytes;
 
 use super::{
     graph::{Class, Graph, StepId},
-    mutant::Mutant,
     record::{Entry, Order, Reason, Record, Seq},
 };
-use crate::base::bug_switch::Bugs;
 
 /// How many times in a row a saga may be resumed by new executors without any progress.
 pub const RESUMES_MAX: u32 = 16;
@@ -118,11 +116,10 @@ pub struct State {
     steps: Vec<StepState>,
     /// The number of times it was resumed since its last progress.
     resumes: u32,
-    bugs: Bugs<Mutant>,
 }
 
 impl State {
-    pub(super) fn new(graph: &Graph, bugs: Bugs<Mutant>) -> Self {
+    pub(super) fn new(graph: &Graph) -> Self {
         let step = StepState {
             standing: Standing::Idle,
             output: None,
@@ -132,12 +129,7 @@ impl State {
             outcome_unknown: false,
         };
         let steps = graph.steps().map(|_| step.clone()).collect();
-        Self { course: Direction::Forward, input: Bytes::new(), steps, resumes: 0, bugs }
-    }
-
-    #[cfg(feature = "mutants")]
-    pub(super) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
-        self.bugs = bugs;
+        Self { course: Direction::Forward, input: Bytes::new(), steps, resumes: 0 }
     }
 
     /// Returns the state of a step.
@@ -166,10 +158,8 @@ impl State {
 
     /// Returns whether a step must still be undone before the saga can end.
     pub(super) fn must_be_undone(&self, graph: &Graph, id: StepId) -> bool {
-        let known_only = self.bugs.has(Mutant::UndoOnlyKnown);
         let may_have_run = match self.standing(id) {
-            Standing::Done => true,
-            Standing::Lost => !known_only,
+            Standing::Done | Standing::Lost => true,
             Standing::Idle
             | Standing::Intended
             | Standing::Rejected
@@ -227,12 +217,7 @@ impl State {
         match order {
             Order::Abandon => Ok(()),
             Order::Cancel | Order::Revoke => match self.course {
-                Direction::Forward
-                    if self.is_pivot_requested(graph)
-                        && !self.bugs.has(Mutant::TurnsBackBehindPivot) =>
-                {
-                    Err(OrderError::Decided)
-                }
+                Direction::Forward if self.is_pivot_requested(graph) => Err(OrderError::Decided),
                 Direction::Forward => Ok(()),
                 Direction::Back(_) | Direction::Abandoned => Err(OrderError::TurnedBack),
             },

@@ -2,13 +2,9 @@
 
 use std::hash::{Hash, Hasher};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{Message, State, Zab, Zxid, mutant::Mutant};
+use super::{Message, State, Zab, Zxid};
 use crate::{
     base::{
-        bug_switch::mutant,
-        node_mutant::Mutant as NodeMutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
     },
@@ -89,9 +85,7 @@ impl Broadcast {
         last: Zxid,
         out: &mut Effects<Zab>,
     ) {
-        if !(state.has_bug(Mutant::LateFollowerLeftOut) && last.epoch > 0) {
-            self.connected.insert(from);
-        }
+        self.connected.insert(from);
         state.log.wake(now);
         // Replication resumes after the last entry that both histories may share.
         let index = common_prefix(state, from, last);
@@ -104,7 +98,7 @@ impl Broadcast {
         let new_leader = self.replication.noop();
         let lacks_commands = index.next() < new_leader || state.last().counter > new_leader;
         let is_data_under_way = (is_repeat && lacks_commands) || is_receiving_snapshot;
-        if !is_data_under_way || state.node_bugs.has(NodeMutant::SnapshotRestarted) {
+        if !is_data_under_way {
             self.replication.resume_after(&state.log, from, index, &mut state.effects);
         }
         self.flush(state, now, out);
@@ -152,10 +146,8 @@ impl Broadcast {
     fn flush(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) {
         if state.route().is_none() && self.may_serve(state) {
             state.set_route(Some(state.id()), out);
-            if !state.has_bug(Mutant::UpToDateNotSent) {
-                // This stands for UPTODATE, after which the followers send their calls here.
-                self.replication.broadcast_heartbeat(&mut state.log, now, &mut state.effects);
-            }
+            // This stands for UPTODATE, after which the followers send their calls here.
+            self.replication.broadcast_heartbeat(&mut state.log, now, &mut state.effects);
         }
         let is_established = state.route().is_some();
         let wrap = |to, message: raft::Message| {
@@ -174,8 +166,7 @@ impl Broadcast {
     /// Tells whether this node still leads, and has committed NEWLEADER. A leader proposes only
     /// after it has delivered all of the earlier epochs.
     fn may_serve(&self, state: &State) -> bool {
-        let is_synchronized = state.log.committed() >= self.replication.noop()
-            || state.has_bug(Mutant::ServesBeforeSynchronization);
+        let is_synchronized = state.log.committed() >= self.replication.noop();
         state.log.leader().is_some() && is_synchronized
     }
 }
@@ -195,6 +186,5 @@ fn common_prefix(state: &State, follower: NodeId, last: Zxid) -> Index {
         "diff"
     };
     tracing::debug!(%follower, %last, %index, method, "synchronizes a follower");
-    mutant! { let index = wrong::diff_across_gap(state, index) }
     index
 }

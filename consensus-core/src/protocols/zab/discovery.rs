@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::{Message, Standing, State, Vote, Zab, Zxid, mutant::Mutant};
+use super::{Message, Standing, State, Vote, Zab, Zxid};
 use crate::{
     base::{sorted::SortedMap, time::Time},
     contract::{
@@ -68,7 +68,7 @@ impl Discovery {
     /// Notes where a follower's history ends, and counts it for or against this node's epoch.
     pub(super) fn on_ack_epoch(&mut self, state: &State, from: NodeId, last: Zxid, counts: bool) {
         // A later history may have committed entries that this node lacks.
-        let is_covered = last <= state.last() || state.has_bug(Mutant::LaterHistoryCounted);
+        let is_covered = last <= state.last();
         self.tally.count(from, counts && is_covered);
         self.histories.insert(from, last);
     }

@@ -4,9 +4,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::{
-    Looking, Message, Notification, Standing, State, Zab, Zxid, mutant::Mutant, state::Incoming,
-};
+use super::{Looking, Message, Notification, Standing, State, Zab, Zxid, state::Incoming};
 use crate::{
     base::time::Time,
     contract::{
@@ -108,8 +106,7 @@ impl Following {
         self.asks_at = None;
         // Two nodes may choose the same epoch, and only one may get a quorum for it. So the answer
         // counts only for the node from which this one first accepted the epoch.
-        let counts = state.log.voted_for() == Some(self.leader)
-            || state.has_bug(Mutant::EpochAcknowledgedTwice);
+        let counts = state.log.voted_for() == Some(self.leader);
         state.promise(self.leader, Message::AckEpoch { epoch, last: state.last(), counts }, out);
         Next::Stay
     }
@@ -117,7 +114,7 @@ impl Following {
     /// Tells whether a message is of the leader and the epoch that this node follows (ZAB-P13).
     fn is_current(&self, state: &State, from: NodeId, message: &raft::Message) -> bool {
         let is_of_epoch = self.has_acknowledged_epoch() && message.term().0 == state.epoch();
-        (from == self.leader && is_of_epoch) || state.has_bug(Mutant::FormerLeaderFollowed)
+        from == self.leader && is_of_epoch
     }
 
     /// Passes a message to the shared log, except for `TimeoutNow`, with which the leader asks this

@@ -53,17 +53,14 @@ impl LogProtocol for Zab {
         config.check_capabilities(Self::LACKS)?;
         // Zab always behaves as Raft does with `pre_vote` and `check_quorum`.
         let config = LogConfig { pre_vote: true, check_quorum: true, ..config.clone() };
-        let node_bugs = config.node_bugs();
         #[cfg(feature = "mutants")]
         if let Some(Bug::Zab(mutant)) = config.bug {
-            let config = LogConfig { bug: mutant.in_shared_log().map(Bug::Raft), ..config };
-            return Ok(Config {
-                log: Raft::configure(&config)?,
-                bugs: Bugs::only(mutant),
-                node_bugs,
-            });
+            let of_log = Bug::Raft(crate::protocols::raft::Mutant::AckNotDurable);
+            let bug = (mutant == super::Mutant::HistoryNotDurable).then_some(of_log);
+            let log = Raft::configure(&LogConfig { bug, ..config })?;
+            return Ok(Config { log, bugs: Bugs::only(mutant) });
         }
-        Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::default(), node_bugs })
+        Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::default() })
     }
 
     fn read(reads: Vec<Read>) -> Input<Self> {

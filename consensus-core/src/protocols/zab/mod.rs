@@ -48,7 +48,7 @@ pub use mutant::Mutant;
 pub use state::{Config, State};
 
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::RecoverError,
         process::{Effects, Input, Process, Status, Token},
@@ -134,7 +134,6 @@ impl Seated for Zab {
             return None;
         };
         let is_new = *epoch >= state.epoch() && state.followed != Some(*from);
-        mutant! { if wrong::established_leader_ignored(state) { return None } }
         if !is_new {
             return None;
         }

@@ -8,7 +8,6 @@ use super::{Message, Notification, Record, Standing, Vote, Zab, Zxid, mutant::Mu
 use crate::{
     base::{
         bug_switch::{Bugs, mutant},
-        node_mutant::Mutant as NodeMutant,
         time::Time,
     },
     contract::{
@@ -29,7 +28,6 @@ use crate::{
 pub struct Config {
     pub(super) log: raft::Config,
     pub(super) bugs: Bugs<Mutant>,
-    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 /// The state of a replica apart from its role.
@@ -48,7 +46,6 @@ pub struct State {
     /// The transfers that are done when the successor serves, or when this node gives it up.
     transfers: Vec<Ticket>,
     bugs: Bugs<Mutant>,
-    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 /// An input, by the part that handles it.
@@ -90,7 +87,6 @@ impl State {
             route: None,
             transfers: Vec::new(),
             bugs: config.bugs,
-            node_bugs: config.node_bugs,
         })
     }
 
@@ -121,7 +117,7 @@ impl State {
             return;
         };
         let is_useful = term.0 == self.epoch() && snapshot.index > self.log.committed();
-        if is_useful && !self.node_bugs.has(NodeMutant::SnapshotRestarted) {
+        if is_useful {
             let order =
                 Order::Store { from, snapshot: *snapshot, part: *part, bytes: bytes.clone() };
             out.push(Effect::Snapshot(order));
@@ -200,7 +196,7 @@ impl State {
 
     /// Sends a message once the accepted epoch and the history are durable (ZAB-P12).
     pub(super) fn promise(&self, to: NodeId, message: Message, out: &mut Effects<Zab>) {
-        let after = self.log.barrier().filter(|_| !self.has_bug(Mutant::EpochNotDurable));
+        let after = self.log.barrier();
         out.push(Effect::Send { to: self.log.config().peer(to), message, after });
     }
 
@@ -236,7 +232,6 @@ impl State {
         input: Input<Raft>,
         out: &mut Effects<Zab>,
     ) -> bool {
-        mutant! { wrong::snapshot_prevents_start(self, &input) }
         let has_risen = self.log.step_without_leader(now, input, &mut self.effects);
         self.flush(out);
         has_risen

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use super::rollout::Edition;
-#[cfg(feature = "mutants")]
-use crate::protocols::mutants::Bug;
 use crate::{
     base::sorted::SortedMap,
     contract::{membership::voters::NodeId, process::Token},
@@ -55,18 +53,12 @@ impl<P: LogProtocol> Host<P> {
 
     /// Tells whether a node that connects to this one still has its own, current disk.
     fn accepts(&mut self, from: NodeId, greeting: Greeting) -> bool {
-        #[cfg(feature = "mutants")]
-        let bug = self.settings.bug;
         let remembers = self.edition != Edition::First;
         if !remembers {
             return true;
         }
         let Some(disks) = self.peer_disks.as_mut() else { return true };
         let record = disks.records.entry(from).or_default();
-        #[cfg(feature = "mutants")]
-        if let Some(Bug::Identity(mutant)) = bug {
-            *record = record.with_mutant(mutant);
-        }
         // The simulator never runs two processes on copies of one disk.
         record.greet(greeting, false).is_ok()
     }

@@ -92,8 +92,6 @@ impl HostSettings {
             environment.snapshots,
             environment.faults,
         );
-        #[cfg(feature = "mutants")]
-        let snapshot_disk = snapshot_disk.with_bug(self.bug);
         snapshot_disk
     }
 

@@ -123,10 +123,6 @@ impl<P: LogProtocol> World<'_, P> {
         config.first_attempt = Attempt(1 | host.machine.generation << 32);
         config.is_restoring = host.process.as_ref().and_then(P::snapshot).is_some();
         config.is_first_release = host.edition == Edition::First;
-        #[cfg(feature = "mutants")]
-        if let Some(crate::protocols::mutants::Bug::Client(mutant)) = host.settings.bug {
-            config.client_bug = Some(mutant);
-        }
         let mut replica = host.settings.replica();
         let mut out = Vec::new();
         replica.set_versions(host.settings.versions);

@@ -3,8 +3,6 @@
 use std::io;
 
 use super::journal_disk::FaultyDisk;
-#[cfg(feature = "mutants")]
-use crate::protocols::mutants::Bug;
 use crate::{
     contract::process::GroupId,
     protocols::sim_hooks::{fault::Faults, log::Snapshots, random::Random},
@@ -43,8 +41,6 @@ pub(crate) struct SnapshotDisk {
     idle_disk: FaultyDisk,
     random: Random,
     faults: Faults,
-    #[cfg(feature = "mutants")]
-    bug: Option<crate::storage::snapshot::Mutant>,
 }
 
 const SNAPSHOT_DISKS: u64 = 4 << 32;
@@ -65,25 +61,12 @@ impl SnapshotDisk {
             idle_disk: FaultyDisk::default(),
             random: Random::new(seed, SNAPSHOT_DISKS + node),
             faults,
-            #[cfg(feature = "mutants")]
-            bug: None,
         }
-    }
-
-    #[cfg(feature = "mutants")]
-    pub(crate) fn with_bug(mut self, bug: Option<Bug>) -> Self {
-        self.bug = if let Some(Bug::Snapshot(mutant)) = bug { Some(mutant) } else { None };
-        self
     }
 
     /// Opens the disk when the node starts.
     pub(crate) fn open(&mut self) -> Result<Opened, DiskError> {
         let (store, opened) = Store::open(std::mem::take(&mut self.idle_disk), self.group)?;
-        #[cfg(feature = "mutants")]
-        let store = match self.bug {
-            Some(mutant) => store.with_mutant(mutant),
-            None => store,
-        };
         self.store = Some(store);
         Ok(opened)
     }
@@ -106,15 +89,8 @@ impl SnapshotDisk {
     ) -> Result<Manifest, SnapshotError> {
         let group = self.group;
         let chunk_bytes = self.snapshots.chunk_bytes;
-        #[cfg(feature = "mutants")]
-        let bug = self.bug;
         let store = self.store();
         let draft = Draft::begin(store.disk_mut(), group, cut, chunk_bytes)?;
-        #[cfg(feature = "mutants")]
-        let draft = match bug {
-            Some(mutant) => draft.with_mutant(mutant),
-            None => draft,
-        };
         let manifest = draft.save_within::<dyn AnyState>(replica, || u64::MAX)?;
         store.add(manifest.clone());
         Ok(manifest)

@@ -1,7 +1,7 @@
 //! Transactions of callers, for state machines with commands that transactions may use.
 //!
 //! Each transaction has several calls to the group, which all take effect or none. Transactions
-//! across groups have a simulation of their own ([`transactions`](crate::sim::transactions)).
+//! across groups run in the search over whole nodes.
 
 use bytes::Bytes;
 

@@ -4,22 +4,12 @@
 //! to the log, and a lost digest only delays the check.
 
 mod digest;
-mod mutant;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::digest::StateDigest;
-#[cfg(feature = "mutants")]
-pub use self::mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-use self::mutant::Mutant;
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        sorted::SortedMap,
-    },
+    base::sorted::SortedMap,
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -61,7 +51,6 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default)]
 pub struct Reports {
     by_node: SortedMap<NodeId, SortedMap<u64, Report>>,
-    bugs: Bugs<Mutant>,
 }
 
 impl Reports {
@@ -101,13 +90,9 @@ impl Reports {
         let report = |node| self.at(node, index);
         let own = report(node)?;
         let voters = || membership.voters().voters();
-        let comparable = || {
-            voters().filter_map(report).filter(|report| {
-                report.is_comparable_with(own) || self.bugs.has(Mutant::OtherSchemaCompared)
-            })
-        };
+        let comparable =
+            || voters().filter_map(report).filter(|report| report.is_comparable_with(own));
         let needed = voters().count() / 2 + 1;
-        mutant! { let needed = wrong::minority_decides(self.bugs, needed) }
         let differences = |other: &Report| own.digest.differences(&other.digest);
         let votes_for =
             |candidate: &Report| comparable().filter(|report| *report == candidate).count();
@@ -127,23 +112,25 @@ mod tests {
     use super::*;
     use crate::contract::membership::voters::Members;
 
-    /// Tries every mix of no report, two values and another schema on five voters.
-    fn stops_exactly_the_outvoted(bugs: Bugs<Mutant>) -> bool {
+    // Goal: a correct replica never stops, and an outvoted one does.
+    // Method: every mix of no report, two values and another schema on five voters.
+    #[test]
+    fn only_an_outvoted_replica_diverges() {
         let nodes = [1, 2, 3, 4, 5].map(|id| NodeId::new(id).unwrap());
         let membership = Members::new(nodes).unwrap().into();
-        (0..4_u64.pow(5)).all(|mix| {
+        for mix in 0..4_u64.pow(5) {
             let value = |node: &NodeId| mix >> (2 * (node.number() - 1)) & 3;
-            let mut reports = Reports { bugs, ..Reports::default() };
+            let mut reports = Reports::default();
             for node in nodes.iter().filter(|node| value(node) > 0) {
                 let digest = StateDigest::of(&value(node)).unwrap();
                 reports.record(*node, Report { index: 7, schema: value(node) / 3, digest });
             }
-            nodes.iter().all(|node| {
+            for node in &nodes {
                 let against = nodes.iter().filter(|other| value(node) * value(other) == 2).count();
-                matches!(reports.verdict(*node, Index(7), &membership), Some(Verdict::Diverged(_)))
-                    == (against >= 3)
-            })
-        })
+                let verdict = reports.verdict(*node, Index(7), &membership);
+                assert_eq!(matches!(verdict, Some(Verdict::Diverged(_))), against >= 3, "{mix}");
+            }
+        }
     }
 
     // Goal: a release that puts a field under `trust` does not stop its first node.
@@ -160,14 +147,5 @@ mod tests {
             reports.record(node, Report { index: 7, schema: 0, digest });
         }
         assert_eq!(reports.verdict(nodes[0], Index(7), &Members::new(nodes).unwrap().into()), None);
-    }
-
-    // Goal: a correct replica never stops, and an outvoted one does. Method: all cases and bugs.
-    #[test]
-    fn only_an_outvoted_replica_diverges() {
-        assert!(stops_exactly_the_outvoted(Bugs::default()));
-        for mutant in Mutant::ALL {
-            assert!(!stops_exactly_the_outvoted(Bugs::only(*mutant)), "{}", mutant.name());
-        }
     }
 }

@@ -18,8 +18,6 @@ pub(crate) mod sinks;
 mod tables;
 mod timer_rows;
 mod timers;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 pub use context::{KeyTarget, Recipient, Sink, Target};
 pub(crate) use dead_letters::letter_of_timer;

@@ -195,9 +195,8 @@ impl Tables {
     }
 
     /// Returns the facts about effects that are final only once `span` is frozen, and therefore go
-    /// to the target with the last page of a hand-over. `keeps_marks` is false only in tests of a
-    /// known bug.
-    pub(crate) fn remainder(&self, layout: Layout, span: &Span, keeps_marks: bool) -> Remainder {
+    /// to the target with the last page of a hand-over.
+    pub(crate) fn remainder(&self, layout: Layout, span: &Span) -> Remainder {
         // Some copied items may have been removed since. The target keeps only those listed here.
         let left = [&self.outbox, &self.dead_letters].map(|list| {
             list.iter().filter(|message| is_in(message, layout, span)).map(Item::revision).collect()
@@ -209,10 +208,9 @@ impl Tables {
             ..Remainder::default()
         };
         // With these, the target skips incoming messages that this group has already applied.
-        if keeps_marks {
-            remainder.delivered = self.numbers.delivered.clone();
-            remainder.numbers = self.numbers.spans.clone();
-        }
+
+        remainder.delivered = self.numbers.delivered.clone();
+        remainder.numbers = self.numbers.spans.clone();
         // With these, the target can tell a subscriber that it has missed events.
         for (part, dropped) in self.dropped_within(span) {
             remainder.numbers.dropped.set(&part, dropped);

@@ -10,22 +10,18 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers, dead_letters::DeadLetters,
     moves::SpanNumbers,
 };
 use crate::{
     base::{
-        bug_switch::{Bugs, mutant},
         codec::{DecodeError, from_compact, to_compact},
         time::WallTime,
     },
     contract::process::GroupId,
     state::{
         items::{Collected, EXAMINED_MAX},
-        mutant::Mutant,
         restore_error::RestoreError,
         spans::{Layout, Span},
     },
@@ -44,7 +40,6 @@ pub struct Tables {
     pub(crate) is_outbox_shrunk: bool,
     /// What has brought the command that is running.
     pub(crate) trigger: Option<crate::state::items::Trigger>,
-    pub(crate) bugs: Bugs<Mutant>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -132,7 +127,6 @@ impl Tables {
 
     /// Returns the name under which the deliveries of a group to the recipient of `message` are noted.
     pub(crate) fn sender(&self, from: GroupId, message: &Item) -> String {
-        mutant! { let from = wrong::senders_share_revision(self.bugs, from) }
         format!("{:x} {}", from.0, message.name_text())
     }
 
@@ -171,9 +165,7 @@ impl Tables {
                 }
                 Kind::Event => self.add_event(item, retained),
                 Kind::Deletion => {
-                    if !self.bugs.has(Mutant::DeleteKeepsTimers) {
-                        self.timers.cancel_all_of(item.key());
-                    }
+                    self.timers.cancel_all_of(item.key());
                     self.add_event(item, retained);
                 }
                 Kind::Message | Kind::SinkMessage => self.outbox.push(item),
@@ -194,9 +186,7 @@ impl Tables {
     /// All earlier events count as dropped, and the singletons' fencing tokens become invalid.
     /// Timers, sinks and singletons wait until an operator resumes them.
     pub(crate) fn begin_new_cluster(&mut self, first: u64) {
-        if !self.bugs.has(Mutant::CounterNotRaised) {
-            self.numbers.counter = self.numbers.counter.max(first);
-        }
+        self.numbers.counter = self.numbers.counter.max(first);
         self.events = ItemList::default();
         self.numbers.dropped = self.numbers.counter;
         self.numbers.is_suspended = true;
@@ -213,7 +203,6 @@ impl Tables {
     /// before the command, so that the command can itself cancel the timer or set it again.
     pub(crate) fn begin_firing(&mut self, timer: &Item, now: WallTime) -> bool {
         if !self.timers.contains(timer) {
-            mutant! { if wrong::cancelled_timer_fires(self.bugs) { return true } }
             return false;
         }
         if let Some(period) = timer.period() {
@@ -333,9 +322,7 @@ impl Tables {
                 || examined >= EXAMINED_MAX;
             // The next page begins after a revision, so events that share one must stay together.
             if is_full && event.revision() > previous_revision {
-                if !self.bugs.has(Mutant::CursorPassesEvents) {
-                    upto = event.revision() - 1;
-                }
+                upto = event.revision() - 1;
                 break;
             }
             previous_revision = event.revision();
@@ -354,10 +341,6 @@ impl Tables {
 
 /// Snapshots. `prepared` has the counter of each prepared transaction.
 impl Tables {
-    fn saved_timers(&self) -> Option<&Timers> {
-        (!self.bugs.has(Mutant::TimersNotSaved)).then_some(&self.timers)
-    }
-
     fn lists(&self) -> impl Iterator<Item = &ItemList> {
         [&self.events, &self.outbox, &self.dead_letters].into_iter()
     }
@@ -365,7 +348,7 @@ impl Tables {
     /// Returns the length of the items in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> usize {
         let of_lists: usize = self.lists().map(|list| list.totals.encoded_bytes).sum();
-        self.saved_timers().map_or(0, |timers| timers.totals().encoded_bytes) + of_lists
+        self.timers.totals().encoded_bytes + of_lists
     }
 
     /// Writes the tables into a snapshot, in the form that this module's description gives.
@@ -381,7 +364,7 @@ impl Tables {
             out.write_all(block)
         };
         write_block(&head)?;
-        for timer in self.saved_timers().into_iter().flat_map(|timers| timers.by_name(&[])) {
+        for timer in self.timers.by_name(&[]) {
             write_block(timer.encoded())?;
         }
         for item in self.lists().flat_map(ItemList::iter) {
@@ -411,7 +394,6 @@ impl Tables {
         let mut buffer = Vec::new();
         let (numbers, prepared) = from_compact(read_block(&mut input, &mut buffer)?, "effects")?;
         self.numbers = numbers;
-        mutant! { wrong::forget_numbers(self.bugs, &mut self.numbers) }
         while input.limit() > 0 {
             let item = Item::read(read_block(&mut input, &mut buffer)?)?;
             match item.kind() {

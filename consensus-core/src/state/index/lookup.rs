@@ -10,13 +10,10 @@ use super::{
     tables::{Table, read_values},
     values::VALUE_END,
 };
-use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
-    state::{
-        items::{EXAMINED_MAX, PAGE_LIMIT},
-        scan::{measure_within, successor},
-        transaction_id::TransactionId,
-    },
+use crate::state::{
+    items::{EXAMINED_MAX, PAGE_LIMIT},
+    scan::{measure_within, successor},
+    transaction_id::TransactionId,
 };
 
 /// A value followed by this character sorts just after all entries with that value.
@@ -235,15 +232,13 @@ pub(crate) struct Reader<'a, E> {
     pub(crate) answer: &'a dyn Fn(&str, &Bytes) -> Result<Bytes, E>,
     /// Returns whether so much was read from the disk that the page should end.
     pub(crate) is_budget_spent: &'a dyn Fn() -> bool,
-    pub(crate) bugs: Bugs<NodeMutant>,
 }
 
 impl<E> Reader<'_, E> {
     /// Returns the page that the lookup asks for, unless the index is missing or may be wrong.
     pub(crate) fn read(&self, indexes: &Indexes) -> Result<LookupAnswer, E> {
         let is_requested = |table: &&Table| {
-            let is_same_version = table.definition.version == self.lookup.version
-                || self.bugs.has(NodeMutant::LookupIgnoresVersion);
+            let is_same_version = table.definition.version == self.lookup.version;
             table.definition.name == self.lookup.index && is_same_version
         };
         let Some(table) = indexes.tables.iter().find(is_requested) else {
@@ -261,10 +256,10 @@ impl<E> Reader<'_, E> {
 
     /// Returns why an index may lack entries that the lookup asks for, or have wrong ones.
     fn refusal_by(&self, table: &Table) -> Option<Refusal> {
-        if table.unbuilt_from.is_some() && !self.bugs.has(NodeMutant::UnbuiltIndexAnswers) {
+        if table.unbuilt_from.is_some() {
             return Some(Refusal::Building);
         }
-        table.refusal(self.is_covered).filter(|_| !self.bugs.has(NodeMutant::LookupIgnoresFailure))
+        table.refusal(self.is_covered)
     }
 
     /// Lists or counts the first of `entries`. Listed keys, bytes and examined keys are limited, so

@@ -93,7 +93,6 @@ impl Group {
     fn answer(&self, lookup: &Lookup) -> LookupAnswer {
         let reader = Reader::<()> {
             is_budget_spent: &|| false,
-            bugs: Default::default(),
             lookup,
             is_covered: &|key| key.starts_with(&lookup.key_prefix),
             add_values: &|key, _, values| add_words(self.states.get(key), values),

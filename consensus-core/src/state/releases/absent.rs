@@ -18,7 +18,6 @@ use super::{Releases, duties::members_with_commands};
 use crate::{
     base::time::Time,
     contract::membership::{Membership, voters::NodeId},
-    state::replica::{AnyState, Mutant, Replica},
 };
 
 /// The wait ends when so many snapshots were skipped, and so many election timeouts have passed.
@@ -39,9 +38,8 @@ pub(super) struct Absence {
 impl Releases {
     /// Notes whether all members without this node's program are down, and for how long.
     #[doc(hidden)]
-    pub fn watch_absence<S: AnyState + ?Sized>(
+    pub fn watch_absence(
         &mut self,
-        replica: &Replica<S>,
         (here, membership): (NodeId, &Membership),
         now: Time,
         election_timeout: Duration,
@@ -54,8 +52,7 @@ impl Releases {
         let outdated = Vec::from_iter(
             members_with_commands(membership).filter(|member| !knows_program(*member)),
         );
-        let is_any_up = outdated.iter().any(|member| is_reached(*member))
-            && !replica.bugs().has(Mutant::RunningMemberLeftOut);
+        let is_any_up = outdated.iter().any(|member| is_reached(*member));
         // Replicas that may lie do not accept one node's word that a member is down. They leave
         // out only the members whose removal their owners have approved.
         if outdated.is_empty() || is_any_up || self.faulty_max > 0 {

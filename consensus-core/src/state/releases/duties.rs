@@ -4,16 +4,13 @@
 use bytes::Bytes;
 
 use super::Releases;
-#[cfg(feature = "mutants")]
-use super::wrong;
 use crate::{
-    base::bug_switch::mutant,
     contract::membership::{Membership, voters::NodeId},
     state::{
         any_state::Typed,
         replica::{
-            AnyState, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Mutant,
-            Replica, check_each,
+            AnyState, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Replica,
+            check_each,
         },
         state_machine::StateMachine,
     },
@@ -53,9 +50,6 @@ impl Releases {
         membership: impl FnOnce() -> Membership,
         command: &[u8],
     ) -> Result<(), String> {
-        if replica.bugs().has(Mutant::ProposedUnchecked) {
-            return Ok(());
-        }
         check_each(command, |command| replica.check_version(command))?;
         if !self.has_disputes() {
             return Ok(());
@@ -121,7 +115,7 @@ impl Releases {
         if let Some(GroupCommand::Raise { to, .. }) = group_command {
             let permitted =
                 self.permits(to, here, replica.versions(), members_with_commands(&membership()));
-            if !permitted && !replica.bugs().has(Mutant::RaisedTooEarly) {
+            if !permitted {
                 let reason = "not all members run a release that supports these versions";
                 return Err(NotAdmitted::Unreadable(reason.to_owned()));
             }
@@ -131,9 +125,6 @@ impl Releases {
             && lifetime != self.own().key_lifetime
         {
             return Err(NotAdmitted::Unreadable("this node has another key lifetime".to_owned()));
-        }
-        if replica.bugs().has(Mutant::ProposedUnchecked) {
-            return Ok(None);
         }
         let read = replica.check_entry(entry).map_err(NotAdmitted::Unreadable)?;
         if self.has_disputes()
@@ -158,7 +149,6 @@ impl Releases {
             return self.successor(here, voters, is_reached).map(Duty::HandOver);
         }
         let members = members_with_commands(membership);
-        mutant! { let members = wrong::raised_too_early(replica.bugs(), here, members) }
         if !self.prefers_to_wait()
             && let Some(raise) = self.raise(here, replica.versions(), members)
         {
@@ -173,8 +163,8 @@ impl Releases {
             && membership.members().all(|node| agrees(node) || !is_reached(node));
         (lifetime != replica.key_lifetime()
             && replica.versions().framework >= KEY_SETTINGS_FROM
-            && (is_agreed || replica.bugs().has(Mutant::LeaderAloneSetsKeyLifetime)))
-        .then_some(Duty::Raise(GroupCommand::KeyLifetime(lifetime)))
+            && is_agreed)
+            .then_some(Duty::Raise(GroupCommand::KeyLifetime(lifetime)))
     }
 }
 

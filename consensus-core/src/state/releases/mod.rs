@@ -35,8 +35,6 @@
 
 pub(crate) mod absent;
 mod duties;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -17,14 +17,12 @@
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
-    AnyState, Commands, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Mutant, Rejection, Replica,
-    Reply, StopReason,
+    AnyState, Commands, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Rejection, Replica, Reply,
+    StopReason,
 };
 use crate::{
-    base::{bug_switch::mutant, codec::DecodeError},
+    base::codec::DecodeError,
     state::{reply::put_reply, request::MARK},
 };
 
@@ -189,19 +187,19 @@ impl<'a> Iterator for BatchReplies<'a> {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know batches.
     pub fn knows_batches(&self) -> bool {
-        self.versions.framework >= BATCHES_FROM || self.bugs.has(Mutant::BatchBeforeRaise)
+        self.versions.framework >= BATCHES_FROM
     }
 
     /// Returns whether all members of the group know batches with idempotency keys.
     pub fn knows_keys_in_batches(&self) -> bool {
-        self.versions.framework >= KEY_SETTINGS_FROM || self.bugs.has(Mutant::KeyedBatchBeforeRaise)
+        self.versions.framework >= KEY_SETTINGS_FROM
     }
 
     /// Checks each command of a batch as a single one is checked. Returns the decoded commands.
     pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Box<dyn Commands>, String> {
         batch.clone().try_for_each(|command| self.check_limits(command))?;
         let commands = self.read_batch(batch).map_err(|reason| reason.to_string())?;
-        if commands.may_share_entry() || self.bugs.has(Mutant::IndexShared) {
+        if commands.may_share_entry() {
             Ok(commands)
         } else {
             Err("a command of the batch needs an entry of its own".to_owned())
@@ -243,7 +241,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             if looks_at_keys && self.enter(command).is_err() {
                 break;
             }
-            let result = match key.filter(|_| !self.bugs.has(Mutant::BatchIgnoresKeys)) {
+            let result = match key {
                 Some(key) => self
                     .execute_with_key(commands, key, command)
                     .map(|reply| put_reply(&mut replies, &Ok(reply))),
@@ -252,7 +250,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
             match result {
                 Ok(()) => {}
                 Err(Rejection::Locked) => {
-                    mutant! { if wrong::batch_passes_lock(self.bugs) { continue } }
                     break;
                 }
                 Err(rejection) => replies.push(rejection.tag()),
@@ -262,7 +259,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             if matches!(result, Err(Rejection::Undone | Rejection::NotYet)) {
                 break;
             }
-            if replies.len() >= REPLIES_BYTES_MAX && !self.bugs.has(Mutant::BatchReplyUnbounded) {
+            if replies.len() >= REPLIES_BYTES_MAX {
                 break;
             }
         }

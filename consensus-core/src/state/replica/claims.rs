@@ -73,7 +73,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             && *build != builds.own
             && !builds.replays(Some(*build))
             && GroupCommand::may_use_state(entry)
-            && !self.node_bugs.has(crate::base::node_mutant::Mutant::OtherBuildReplays)
+            && !self.bugs.has(super::Mutant::OtherBuildReplays)
         {
             return Err(StopReason::OtherBuild(*build));
         }

@@ -2,17 +2,12 @@
 
 use std::mem;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{AnyState, Commands, Read, Rejection, Replica, Reply, undo::Step};
-use crate::{
-    base::bug_switch::mutant,
-    state::{
-        items::Collected,
-        reply::collect_reply,
-        state_machine::{Cx, Failure, Rerun, Undo},
-        transaction::{Parts, Position},
-    },
+use crate::state::{
+    items::Collected,
+    reply::collect_reply,
+    state_machine::{Cx, Failure, Rerun, Undo},
+    transaction::{Parts, Position},
 };
 
 impl<S: AnyState + ?Sized> Replica<S> {
@@ -112,7 +107,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut cx = position.context(self.history.secret.as_ref());
         cx.collected.trigger = self.effects.trigger;
         cx.collected.has_former_run_rules = self.versions.has_former_run_rules();
-        cx.bugs = self.node_bugs;
+        cx.bugs = self.bugs;
         cx.undo = undo;
         cx.rerun = rerun.take();
         cx.is_undone_by_caller = self.undoes_failures() && self.state_type.is_atomic(command);
@@ -210,7 +205,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub(super) fn position(&self) -> Position {
         let version = self.versions.program;
-        mutant! { let version = wrong::own_version_used(self, version) }
         Position {
             group: self.group,
             index: self.seen_index(),

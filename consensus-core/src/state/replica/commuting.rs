@@ -9,16 +9,14 @@ use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
-    AnyState, BodyRef, Commands, EnvelopeRef, Mutant, Read, Rejection, Replica, Reply, RequestId,
+    AnyState, BodyRef, Commands, EnvelopeRef, Read, Rejection, Replica, Reply, RequestId,
     SESSION_WINDOW, SessionId,
     envelope::COMMUTES,
     sessions::{RequestCheck, digest},
     with_key_of,
 };
-use crate::base::{bug_switch::mutant, time::WallTime};
+use crate::base::time::WallTime;
 
 /// So many bytes of replies count as one more entry, so that a barrier comes earlier.
 const WEIGHT_BYTES: usize = 4 << 10;
@@ -104,7 +102,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Reply {
         let mut unsettled = self.unsettled.take().unwrap_or_default();
         unsettled.now = unsettled.now.max(envelope.at);
-        mutant! { wrong::time_before_barrier(self.bugs, &mut self.now, unsettled.now) }
         // The command and the transactions that it affects see the same time everywhere.
         let seen_time = self.now.max(envelope.at);
 
@@ -115,8 +112,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 *acknowledged = low.max(*acknowledged);
                 // The session learns of the acknowledgement only at the barrier.
                 let session_low = RequestId(0);
-                mutant! { let session_low = wrong::acknowledged_early(self.bugs, session_low, low) }
-                mutant! { let key_hash = wrong::request_shared_by_keys(self.bugs, key_hash) }
                 // The session's window moves at barriers, so that of the request counts.
                 let is_in_window = request.0.saturating_sub(low.0) < SESSION_WINDOW;
                 match self.sessions.check(session, request, session_low, command, self.now) {
@@ -162,9 +157,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Stores what has waited for this barrier, in an order that all replicas share.
     #[inline]
     pub(super) fn on_barrier(&mut self) {
-        if let Some(unsettled) = self.unsettled.take()
-            && !self.bugs.has(Mutant::BarrierForgetsReplies)
-        {
+        if let Some(unsettled) = self.unsettled.take() {
             self.store_unsettled(*unsettled);
         }
     }

@@ -5,15 +5,11 @@ use std::{borrow::Cow, mem, time::Duration};
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     AnyState, Cause, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason, check_each,
 };
 use crate::{
-    base::{
-        bug_switch::mutant, codec::to_compact, node_mutant::Mutant as NodeMutant, time::WallTime,
-    },
+    base::{codec::to_compact, time::WallTime},
     contract::process::GroupId,
     state::{
         effects::{
@@ -24,7 +20,6 @@ use crate::{
         parts::Key,
         reply::is_encoded_error,
         request::{split_key, with_key},
-        spans,
         state_machine::{Cx, operation_name},
         transaction::Parts,
     },
@@ -64,7 +59,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub fn has_backlog_of_runs(&self) -> bool {
         let Some(limit) = self.state_type.effects.workflow_backlog else { return false };
-        self.effects.outbox.len() >= limit && !self.node_bugs.has(NodeMutant::RunBacklogIgnored)
+        self.effects.outbox.len() >= limit
     }
 
     pub(crate) fn set_outbox_shrunk(&mut self, is_shrunk: bool) {
@@ -92,7 +87,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub(crate) fn awaits_effects(&self, request: &[u8]) -> bool {
         !self.knows_effects()
-            && !self.bugs.has(Mutant::EffectsBeforeRaise)
             && (self.has_effects(request) || EffectCommand::in_request(request).is_some())
     }
 
@@ -209,11 +203,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             !self.effects.is_suspended()
                 && (timer.time() <= now || self.bugs.has(Mutant::TimerFiresEarly))
         };
-        let is_locked = |timer: &Item| {
-            self.has_locks()
-                && self.is_locked(&self.parts_of(timer.key()))
-                && !self.bugs.has(Mutant::LockedTimerLost)
-        };
+        let is_locked =
+            |timer: &Item| self.has_locks() && self.is_locked(&self.parts_of(timer.key()));
         self.effects
             .timers
             .by_time()
@@ -302,7 +293,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         } else {
             self.versions.fences_everything() && self.effects.admit_token(group, name, token)
         };
-        if !is_latest && !self.bugs.has(Mutant::OldTokenAccepted) {
+        if !is_latest {
             return Err(Rejection::Fenced);
         }
         match EffectCommand::key_deleted_by(command) {
@@ -330,7 +321,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // If the key has moved, its message is not gone, but in another region.
         self.check_operation(command, true)?;
         let (key, _) = split_key(command).filter(|_| self.state_type.is_family).unwrap_or_default();
-        if !self.awaits_reply(revision, key) && !self.node_bugs.has(NodeMutant::ReplyAppliedAgain) {
+        if !self.awaits_reply(revision, key) && !self.bugs.has(Mutant::ReplyAppliedAgain) {
             return Ok(true);
         }
         // A run refuses no report, and the refused signals of one run must not stop the others.
@@ -342,7 +333,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let message = self.effects.outbox.find(revision);
         let trigger = message.map(|message| Trigger::of_item(message, TriggerKind::Other));
         let outcome = self.execute_as_message(command, trigger);
-        mutant! { let outcome = wrong::reply_lost(self.node_bugs, outcome) }
         if outcome == Err(Rejection::NotYet) {
             return Ok(false);
         }
@@ -358,7 +348,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let Some(message) = self.effects.outbox.find(revision) else { return false };
         // After a merge, the revision may be that of another key's message. The revisions of one
         // key never repeat, so a reply stays valid wherever its key goes.
-        let is_of_key = message.key() == key || self.node_bugs.has(NodeMutant::ReplyIgnoresKey);
+        let is_of_key = message.key() == key;
         message.kind() == Kind::SinkMessage && is_of_key
     }
 
@@ -455,10 +445,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             if message.revision() <= last && !self.bugs.has(Mutant::MessageAppliedAgain) {
                 continue;
             }
-            let is_within = |spans: &Spans| {
-                spans.has(message, self.layout())
-                    || self.hand_over_bugs.has(spans::Mutant::MarkIgnoresSpans)
-            };
+            let is_within = |spans: &Spans| spans.has(message, self.layout());
             let was_applied =
                 marks.iter().any(|(spans, upto)| message.revision() <= *upto && is_within(spans));
             if was_applied {
@@ -469,7 +456,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 break;
             }
             let outcome = self.execute_message(message);
-            mutant! { let outcome = wrong::message_lost(self.bugs, outcome) }
             match outcome {
                 Ok(None) => {}
                 Ok(Some(refusal)) => self.store_dead_letter(message, &refusal),

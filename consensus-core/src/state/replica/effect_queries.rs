@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{AnyState, GroupCommand, Rejection, Replica, Reply};
 use crate::{
-    base::{codec::to_compact, node_mutant::Mutant as NodeMutant},
+    base::codec::to_compact,
     contract::log::Index,
     state::{
         effects::{EffectQuery, Item, PAGE_LIMIT, Table},
@@ -161,9 +161,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the `next` of a page that reaches the first locked key of a scan, if there is one.
     /// Refuses a scan that begins at that key.
     fn stop_at_lock(&self, range: &KeyRange, order: Order) -> Result<Option<String>, Rejection> {
-        if self.node_bugs.has(NodeMutant::ScanIgnoresLocks) {
-            return Ok(None);
-        }
         let locks = self.lock_table();
         let (beginning, locked) = match order {
             Order::Ascending => {

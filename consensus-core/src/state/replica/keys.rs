@@ -24,8 +24,6 @@ use std::{
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Rejection, Reply,
     key_log::Record,
@@ -34,7 +32,7 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::{Bugs, mutant},
+        bug_switch::Bugs,
         codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u8, take_u64, take_u128},
         time::WallTime,
     },
@@ -186,8 +184,7 @@ impl Keys {
     /// Returns the reply for a known key and a command with this digest; `None` for a new key.
     pub(super) fn find_reply(&self, key: &[u8], digest: u128) -> Option<Reply> {
         let (known, reply) = self.get(key)?;
-        let same = known == digest || self.bugs.has(Mutant::KeyAnswersAnotherBody);
-        Some(if same { reply } else { Err(Rejection::KeyReused) })
+        Some(if known == digest { reply } else { Err(Rejection::KeyReused) })
     }
 
     /// Returns whether a key is new, and there are `limit` keys from `time` on.
@@ -205,7 +202,6 @@ impl Keys {
         while self.long_bytes > LONG_REPLIES_BYTES_MAX
             && let Some(&oldest) = self.long_replies.keys().next()
         {
-            mutant! { if wrong::key_goes_with_reply(self) { continue } }
             self.take_long_reply(oldest);
         }
     }

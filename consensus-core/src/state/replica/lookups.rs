@@ -10,11 +10,9 @@
 //! second request. So the group stores nothing, and any replica can answer that request.
 
 use super::{AnyState, Rejection, Replica};
+use crate::state::mutant::Mutant;
 use crate::{
-    base::{
-        msgpack::{COMMAND_DEPTH_MAX, is_deeper},
-        node_mutant::Mutant as NodeMutant,
-    },
+    base::msgpack::{COMMAND_DEPTH_MAX, is_deeper},
     state::{
         index::{Lookup, LookupAnswer, Reader, Refusal},
         request::with_key,
@@ -41,7 +39,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Err(Rejection::Malformed);
         }
         // During a hand-over, the index also has keys that another region serves.
-        let takes_all_keys = span.is_all() || self.node_bugs.has(NodeMutant::LookupIgnoresSpan);
+        let takes_all_keys = span.is_all() || self.bugs.has(Mutant::LookupIgnoresSpan);
         let layout = self.layout();
         let is_covered = |key: &str| {
             key.starts_with(&lookup.key_prefix)
@@ -53,7 +51,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
         } else {
             let holders = self.transactions.holders_where(&is_covered);
-            if !holders.is_empty() && !self.node_bugs.has(NodeMutant::LookupIgnoresLocks) {
+            if !holders.is_empty() && !self.bugs.has(Mutant::LookupIgnoresLocks) {
                 return Ok(LookupAnswer::Await(holders));
             }
         }
@@ -64,7 +62,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // The remaining locks belong to later transactions, so the query need not wait.
             answer: &|key, query| self.machine.answer_encoded(&with_key(key, query), None),
             is_budget_spent: &self.read_budget(),
-            bugs: self.node_bugs,
         };
         reader.read(states.indexes())
     }

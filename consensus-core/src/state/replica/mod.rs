@@ -107,7 +107,6 @@ pub use super::{
 use crate::{
     base::{
         bug_switch::{Bugs, mutant},
-        node_mutant::Mutant as NodeMutant,
         time::WallTime,
     },
     contract::{
@@ -167,7 +166,6 @@ pub struct Replica<S: ?Sized> {
     repair: Option<Box<repair::Pieces>>,
     size_sample: Option<Box<size_sample::SizeSample>>,
     hand_over_bugs: Bugs<HandOverMutant>,
-    pub(crate) node_bugs: Bugs<NodeMutant>,
     /// Only the simulation of a service observes a replica. It does not observe copies.
     pub(crate) observation: Option<Box<Observation>>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
@@ -229,7 +227,6 @@ impl Replica<()> {
             repair: None,
             size_sample: None,
             hand_over_bugs: Bugs::default(),
-            node_bugs: Bugs::default(),
             observation: None,
             notes_parts: state_type.has_transactions(),
             is_on_disk: false,
@@ -269,7 +266,6 @@ impl Replica<()> {
             repair: self.repair,
             size_sample: self.size_sample,
             hand_over_bugs: self.hand_over_bugs,
-            node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             is_on_disk: self.is_on_disk,
             scratch: self.scratch,
@@ -326,7 +322,6 @@ impl AnyReplica {
             repair: self.repair.clone(),
             size_sample: None,
             hand_over_bugs: self.hand_over_bugs,
-            node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             is_on_disk: self.is_on_disk,
             scratch: Vec::new(),
@@ -372,12 +367,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.update_kept_fields();
     }
 
+    /// Puts a known bug back.
     #[cfg(feature = "mutants")]
     pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
         self.bugs = bugs;
         self.sessions.bugs = bugs;
         self.keys.bugs = bugs;
-        self.effects.bugs = bugs;
     }
 
     /// Returns the type of the state machine.
@@ -428,7 +423,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a snapshot can be taken: programs of the group's version must be able to
     /// read it.
     pub fn is_saveable(&self) -> bool {
-        self.program.form() <= self.versions.program || self.bugs.has(Mutant::SnapshotUnreadable)
+        self.program.form() <= self.versions.program
     }
 
     /// Returns whether a command of the last entry has failed, outside of a transaction.
@@ -500,14 +495,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // Time in the log never goes back, even if the clocks of the nodes that stamped the entries
         // differ.
         self.now = self.now.max(envelope.at);
-        mutant! { wrong::on_new_time(self, envelope.at) }
         Some(self.apply_body(decided, envelope.body, read))
     }
 
     /// Opens a session, or executes a command unless its session or its key shows it as a repeat.
     fn apply_body(&mut self, decided: &Decided, body: BodyRef<'_>, read: Read) -> Reply {
-        mutant! { let unguarded = wrong::sessions_not_replicated(self.bugs, decided, &body) }
-        mutant! { if let Some(command) = unguarded { return wrong::execute(self, read, command) } }
         match body {
             BodyRef::Open => {
                 let session = self.sessions.open(decided.index, self.now);
@@ -555,7 +547,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match self.sessions.check(session, request, low, command, self.now) {
             RequestCheck::Fresh => {
                 let reply = self.execute(read, command);
-                mutant! { if wrong::forgets_reply(self, &reply) { return reply } }
                 // A locked command has changed nothing, and is sent again.
                 if !matches!(reply, Err(Rejection::Locked)) {
                     self.sessions.remember(session, request, command, reply.clone());
@@ -601,7 +592,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Moves the time forward without making keys and sessions older.
     fn advance_time(&mut self, to: WallTime) {
         let by = to.0.saturating_sub(self.now.0);
-        if by > 0 && !self.bugs.has(Mutant::AdvanceAgesKeys) {
+        if by > 0 {
             self.keys.extend_lifetime(by);
             self.sessions.extend_lifetime(by);
         }

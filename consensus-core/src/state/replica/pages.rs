@@ -110,7 +110,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let span = changes.span.clone();
         // Each kind of data is read only when the kinds before it have been read to their end.
         let mut has_read_all = self.add_unread_keys(&mut page, &mut room, cursor, &mut changes)?;
-        if has_read_all && !self.hand_over_bugs.has(Mutant::KeysLeftBehind) {
+        if has_read_all {
             (page.idempotency_keys, has_read_all) =
                 self.keys.read_span(layout, &span, &mut cursor.idempotency_key, &mut room);
         }
@@ -124,9 +124,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         // A frozen span does not change any more, so this page is the last one.
         if has_read_all && is_frozen {
-            let keeps_marks = !self.hand_over_bugs.has(Mutant::MarksLeftBehind);
-            page.last =
-                Some((self.effects.counter(), self.effects.remainder(layout, &span, keeps_marks)));
+            page.last = Some((self.effects.counter(), self.effects.remainder(layout, &span)));
         }
         if let Some(region) = &mut self.region {
             region.changes = Some(changes);
@@ -206,9 +204,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
             encoded.map_err(|reason| format!("the state of {key:?} cannot be copied: {reason}"))?;
         *room = room.saturating_sub(key.len() + state.len());
         page.states.push((key.to_owned(), state.into()));
-        if self.hand_over_bugs.has(Mutant::TimersLeftBehind) {
-            return Ok(());
-        }
         for timer in self.effects.timers.of_key(key.as_bytes()) {
             *room = room.saturating_sub(timer.encoded().len());
             page.items.push(timer.into_owned());
@@ -222,8 +217,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn read_ended_page(&self, step: &Step) -> Result<Option<ReadPage>, StopReason> {
         let Some(region) = &self.region else { return Ok(None) };
         let Action::Load { piece, ends_page: true, .. } = &step.action else { return Ok(None) };
-        let fits = region.own.after(step, Default::default(), self.hand_over_bugs).is_some();
-        if !fits {
+        if !region.own.after(step, Default::default()).is_some() {
             return Ok(None);
         }
         let pieces: Vec<&[u8]> = region.pieces.iter().chain([piece]).map(Bytes::as_ref).collect();

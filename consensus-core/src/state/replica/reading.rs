@@ -16,7 +16,6 @@ use crate::{
     },
     state::{
         effects::EffectCommand,
-        mutant::Mutant,
         request::{MARK, STATE_KEY_BYTES_MAX, split_key, with_key},
         spans::Action,
         state_machine::operation_name,
@@ -306,7 +305,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             let known = known.framework;
             return Err(StopReason::OlderFramework { needed, known });
         }
-        if needed.program > known.program && !self.bugs.has(Mutant::OlderProgramGoesOn) {
+        if needed.program > known.program {
             let needed = needed.program;
             let known = known.program;
             return Err(StopReason::OlderProgram { needed, known });

@@ -8,7 +8,7 @@ use std::{
 
 use super::{AnyState, Replica};
 use crate::{
-    base::{msgpack::Nils, node_mutant::Mutant as NodeMutant},
+    base::msgpack::Nils,
     state::{
         history::{Receipt, StateHashes, ValueHasher},
         parts::Parts,
@@ -45,9 +45,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Compares this replica's results with the leader's. An error says what differs.
     pub(super) fn compare_with(&self, receipt: &Receipt) -> Result<(), String> {
-        if self.node_bugs.has(NodeMutant::ReceiptUnchecked) {
-            return Ok(());
-        }
         let unconfirmed = &self.history.unconfirmed;
         let theirs = receipt.states.as_ref().filter(|theirs| theirs.form == self.program.form());
         if let Some(theirs) = theirs

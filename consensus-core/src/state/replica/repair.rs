@@ -10,12 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{AnyState, Read, Replica, Reply, StopReason};
 use crate::{
-    base::{
-        codec::{
-            DecodeError, from_compact, put_all, put_bytes, take_all, take_bytes, take_u8,
-            to_compact,
-        },
-        node_mutant::Mutant as NodeMutant,
+    base::codec::{
+        DecodeError, from_compact, put_all, put_bytes, take_all, take_bytes, take_u8, to_compact,
     },
     contract::log::Index,
     state::{request::MARK, transaction::Parts},
@@ -83,7 +79,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// cannot decode them thus stops before it has changed anything.
     pub(super) fn read_new_states(&self, step: &RepairStep) -> Result<Option<Read>, StopReason> {
         let RepairStep::Piece { after, bytes, is_last: true } = step else { return Ok(None) };
-        if *after != self.applied.0 && !self.node_bugs.has(NodeMutant::StaleRepairApplied) {
+        if *after != self.applied.0 {
             return Ok(None);
         }
         let mut encoded = self.pieces_up_to(self.applied).concat();
@@ -147,7 +143,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// that may follow, which is in MessagePack.
     pub(super) fn put_repair(&self, out: &mut Vec<u8>) {
         let pieces = self.pieces_up_to(self.applied);
-        if !pieces.is_empty() && !self.node_bugs.has(NodeMutant::RepairPiecesNotSaved) {
+        if !pieces.is_empty() {
             out.push(MARK);
             put_all(out, pieces.iter(), |out, piece| put_bytes(out, piece));
         }

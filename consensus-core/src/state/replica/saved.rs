@@ -43,7 +43,7 @@ use crate::{
         time::WallTime,
     },
     contract::log::Index,
-    state::{effects::Tables, mutant::Mutant, restore_error::RestoreError, spans::Ownership},
+    state::{effects::Tables, restore_error::RestoreError, spans::Ownership},
 };
 
 /// The framework version from which on the tables may have 4 GiB or more.
@@ -107,7 +107,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn write_tables(&self, out: &mut dyn Write) -> io::Result<()> {
         let [head, tail] = self.tables_around_keys();
         let keys = &self.keys;
-        mutant! { let keys = wrong::keys_not_saved(self.bugs, keys) }
         let length = head.len() + keys.encoded_bytes() + tail.len();
         write_length_of_tables(length as u64, self.versions.framework, out)?;
         out.write_all(&head)?;
@@ -287,12 +286,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
         if versions.framework >= TRANSACTIONS_FROM {
-            self.transactions.put(versions.framework, self.node_bugs, out);
+            self.transactions.put(versions.framework, out);
         }
         if versions.has_claims() {
             put_bytes(out, &to_compact(&self.history));
         }
-        if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
+        if versions.framework >= KEY_SETTINGS_FROM {
             put_u64(out, self.key_lifetime.as_millis() as u64);
             self.put_repair(out);
             self.put_index_offset(out);

@@ -161,10 +161,8 @@ impl Sessions {
         now: WallTime,
     ) -> RequestCheck {
         let Some(session) = self.table.get_mut(&id) else {
-            mutant! { if let Some(check) = wrong::unknown_session_executed(self) { return check } }
             return RequestCheck::Refused(Rejection::UnknownSession);
         };
-        mutant! { wrong::expired_session_revived(self.bugs, session, now) }
         if session.has_expired(now) {
             self.table.remove(&id);
             return RequestCheck::Refused(Rejection::UnknownSession);
@@ -173,7 +171,6 @@ impl Sessions {
         session.last_active = now;
         if low > session.low {
             session.acknowledge(low);
-            mutant! { wrong::unanswered_reply_dropped(self.bugs, session) }
         }
         let check = session.check(request, command);
         mutant! { let check = wrong::executed_again(self.bugs, check) }

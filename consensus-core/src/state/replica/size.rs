@@ -6,7 +6,7 @@ use super::{AnyReplica, StoredStates, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
-        spans::{Layout, Mutant, Phase},
+        spans::{Layout, Phase},
         transaction::Parts,
     },
 };
@@ -131,8 +131,7 @@ impl AnyReplica {
             .and_then(SizeSample::largest)
             .filter(|(_, bytes)| **bytes >= LARGE_BYTES)
             .map(|(key, bytes)| (key.clone(), *bytes));
-        let has_finished =
-            self.has_finished_all() || self.hand_over_bugs.has(Mutant::FinishedTooEarly);
+        let has_finished = self.has_finished_all();
         Some(Size {
             epoch: self.epoch(),
             keys: self.machine.key_count() as u64,

@@ -14,7 +14,6 @@ use crate::base::bug_switch::Bugs;
 use crate::{
     base::{
         codec::{Decode, to_compact},
-        node_mutant::Mutant as NodeMutant,
         time::WallTime,
     },
     contract::log::Index,
@@ -152,7 +151,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns false while the versions must stay equal to those of another group.
     pub(crate) fn may_raise(&self) -> bool {
         self.ownership().is_none_or(|ownership| ownership.phase == Phase::Idle)
-            || self.hand_over_bugs.has(Mutant::RaisedDuringCopy)
     }
 
     /// Checks that the group serves a key. `Locked` means that the request must wait.
@@ -169,9 +167,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Checks that the group serves all keys of a span.
     pub(super) fn check_span(&self, span: &Span, writes: bool) -> Result<(), Rejection> {
         let Some(ownership) = self.ownership() else { return Ok(()) };
-        if !writes && self.hand_over_bugs.has(Mutant::PartialSpanRead) {
-            return Ok(());
-        }
         ownership.check_span(span, writes)
     }
 
@@ -226,8 +221,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // A commit out of the order of locks must not wait for a hand-over. The hand-over waits for
         // other transactions, which may be waiting for this one in another group.
         let must_not_wait = matches!(command, TransactionCommand::Commit { waits: false, .. })
-            && self.versions.framework >= BUSY_HOMES_FROM
-            && !self.hand_over_bugs.has(Mutant::EarlyHomeAwaitsHandOver);
+            && self.versions.framework >= BUSY_HOMES_FROM;
         for Call::Command(operation) | Call::Query(operation) in command.calls() {
             match self.check_operation(operation, true) {
                 Err(Rejection::Locked) if must_not_wait => return Err(Rejection::Moved),
@@ -237,7 +231,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match command {
             TransactionCommand::Begin { key, .. } => {
                 let scope = self.scope_of(key).map(|(state, _)| state);
-                let owner = scope.filter(|_| !self.node_bugs.has(NodeMutant::MovedScopeClaimed));
+                let owner = scope;
                 owner.or_else(|| key.claimed()).map_or(Ok(()), |owner| self.check_key(owner, true))
             }
             TransactionCommand::Commit { .. } if self.owns_nothing() => Err(Rejection::Moved),
@@ -377,7 +371,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let counters = self.counters();
         let mut region =
             self.region.take().unwrap_or_else(|| RegionState::new(Ownership::before(&step)));
-        let progress = match region.own.after(&step, counters, self.hand_over_bugs) {
+        let progress = match region.own.after(&step, counters) {
             None => region.own.without_effect(&step),
             Some(next) => self
                 .take_step(&mut region, next, step.action, page)
@@ -420,8 +414,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // The merged region gets the later time. For the keys of the other one, that jump would
             // fire timers early, and expire idempotency keys.
             Action::Expect(_, Rules { time: Some(time), .. })
-                if time.0.abs_diff(self.now.0) > TIMES_APART_MS_MAX
-                    && !self.hand_over_bugs.has(Mutant::TimesNotCompared) =>
+                if time.0.abs_diff(self.now.0) > TIMES_APART_MS_MAX =>
             {
                 return Err("the times in the logs of the two regions differ; see \
                             docs/clocks.md#after-the-clocks-were-ahead");
@@ -458,10 +451,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// index, time and revision to at least the source's, so that none goes back for a moved key,
     /// and adds the staged events and messages to its own.
     fn activate(&mut self, region: &mut RegionState, Counters { index, time, revision }: Counters) {
-        if !self.hand_over_bugs.has(Mutant::IndexNotRaised) {
-            // The log's index cannot jump, so commands see it with an offset.
-            region.index_offset = region.index_offset.max(index.saturating_sub(self.applied.0));
-        }
+        // The log's index cannot jump, so commands see it with an offset.
+        region.index_offset = region.index_offset.max(index.saturating_sub(self.applied.0));
         self.raise(time, revision);
         if let Phase::Loaded(span) = &region.own.phase {
             self.effects.activate(
@@ -470,10 +461,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 std::mem::take(&mut region.staged),
             );
             let is_merge = region.own.span.is_some();
-            if is_merge
-                && self.versions.framework >= FORMER_BOUNDS_FROM
-                && !self.node_bugs.has(NodeMutant::FormerBoundForgotten)
-            {
+            if is_merge && self.versions.framework >= FORMER_BOUNDS_FROM {
                 // Subscribers with a cursor from before the merge need this bound to resume.
                 self.effects.add_former_bound(&span.start);
             }
@@ -482,12 +470,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Raises the time in the log and the counter of effects to at least these values.
     pub(super) fn raise(&mut self, time: WallTime, revision: u64) {
-        if !self.hand_over_bugs.has(Mutant::TimeNotRaised) {
-            self.now = self.now.max(time);
-        }
-        if !self.hand_over_bugs.has(Mutant::CounterNotRaised) {
-            self.effects.numbers.counter = self.effects.counter().max(revision);
-        }
+        self.now = self.now.max(time);
+        self.effects.numbers.counter = self.effects.counter().max(revision);
     }
 
     /// Returns whether the group removes the idempotency keys of a span that it gives away.
@@ -504,7 +488,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// `Idle`.
     fn sweep(&mut self, ownership: &mut Ownership, keys_swept: &mut WallTime, limit: usize) {
         let Phase::Sweeping(first) = &ownership.phase else { return };
-        if self.removes_moved_keys() && !self.node_bugs.has(NodeMutant::MovedKeysKept) {
+        if self.removes_moved_keys() {
             let is_done = self.keys.remove_outside(
                 ownership.layout,
                 ownership.span.as_ref(),
@@ -557,9 +541,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             ..settlement.ownership()
         };
         self.effects.keep_messages(&kept);
-        if self.versions.framework >= BRANCHES_SETTLED_FROM
-            && !self.node_bugs.has(NodeMutant::BranchOutlivesItsKeys)
-        {
+        if self.versions.framework >= BRANCHES_SETTLED_FROM {
             // A commit would run such a call on an empty state, and send its messages again.
             let is_kept = |key: &str| {
                 kept.span.as_ref().is_some_and(|span| kept.layout.is_in(key.as_bytes(), span))

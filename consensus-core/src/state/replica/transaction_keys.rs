@@ -11,12 +11,11 @@ use super::{
     keys::{SCOPED_KEYS_FROM, concatenated},
 };
 use crate::{
-    base::{codec::Decode, node_mutant::Mutant as NodeMutant},
+    base::codec::Decode,
     state::{
         request::unquoted,
         transaction::{
-            Answer, Decision, KeyHome, KeyState, Mutant, TransactionCommand, TransactionId,
-            TransactionKey,
+            Answer, Decision, KeyHome, KeyState, TransactionCommand, TransactionId, TransactionKey,
             key::{CLAIM, JOINS_FROM, yields_to},
             scope::{KeptReplies, KeyTask, SCOPES_FROM},
         },
@@ -55,7 +54,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn note_former_homes(&mut self, framework: u32) {
         if (TRANSACTIONS_FROM..SCOPED_KEYS_FROM).contains(&self.versions.framework)
             && framework >= SCOPED_KEYS_FROM
-            && !self.transactions.bugs().has(Mutant::FormerHomeUnchecked)
         {
             self.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
         }
@@ -176,7 +174,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.expire_keys();
         match self.key_state(key) {
             Ok(None) => None,
-            Ok(Some(_)) if self.node_bugs.has(NodeMutant::ScopedKeyUnchecked) => None,
             Ok(Some(Ok(state))) => self.refusal_by_state(id, state),
             // Other calls were refused with this key. A claim frees it.
             Ok(Some(Err(_))) if self.is_undecided_here(key) => Some(Answer::Superseded),
@@ -190,8 +187,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match state {
             KeyState::Committed(replies) => Some(replies.into_answer()),
             KeyState::Begun(latest) | KeyState::Claimed(latest) => {
-                let may_commit =
-                    latest == id || self.transactions.bugs().has(Mutant::AttemptNotFenced);
+                let may_commit = latest == id;
                 (!may_commit).then_some(Answer::Superseded)
             }
         }
@@ -204,9 +200,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
         key: &TransactionKey,
     ) -> Option<TransactionId> {
         let (state, _) = self.scope_of(key)?;
-        if self.node_bugs.has(NodeMutant::HeldKeyIgnored) {
-            return None;
-        }
         let locked_key = str::from_utf8(state).ok().filter(|_| self.state_type.is_family);
         self.transactions.holder_of_key(key, locked_key).filter(|holder| *holder != id)
     }
@@ -252,8 +245,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             (TransactionCommand::Override { decision: Decision::Abort, .. }, _) => {
                 // The home may have committed, so a retry must not run. With another digest, it is
                 // refused as if the key had been used for other calls.
-                let is_freed = self.node_bugs.has(NodeMutant::ForcedAbortFreesKey);
-                if let Some(key) = held_key.filter(|_| !is_freed) {
+                if let Some(key) = held_key {
                     let spent = TransactionKey { digest: !key.digest, ..key };
                     self.set_key_state(&spent, &KeyState::Committed(KeptReplies::default()));
                 }
@@ -262,7 +254,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 let Some(key) = held_key else { return };
                 let all = match task {
                     Some(KeyTask::Store(all)) => all,
-                    _ if self.node_bugs.has(NodeMutant::ForcedCommitDropsKey) => return,
                     // An operator has forced the commit, without the replies of the other groups.
                     Some(KeyTask::Check(_) | KeyTask::KeepReplies | KeyTask::Refuse(_)) | None => {
                         KeptReplies::default()
@@ -281,9 +272,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         match KeyState::decode_all(state) {
             Ok(KeyState::Claimed(_)) => true,
-            Ok(KeyState::Begun(_)) => {
-                key.claimed().is_none() || self.transactions.bugs().has(Mutant::FormerClaimReplaced)
-            }
+            Ok(KeyState::Begun(_)) => key.claimed().is_none(),
             Ok(KeyState::Committed(_)) | Err(_) => false,
         }
     }

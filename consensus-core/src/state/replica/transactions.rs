@@ -3,12 +3,11 @@
 use bytes::Bytes;
 
 use super::{AnyState, Rejection, Replica, Reply, group_command::GroupCommand};
+use crate::state::mutant::Mutant;
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{Decode, Encode},
         msgpack::{COMMAND_DEPTH_MAX, is_deeper},
-        node_mutant::Mutant as NodeMutant,
         time::WallTime,
     },
     state::{
@@ -18,8 +17,8 @@ use crate::{
         request::{MARK, split_key},
         state_machine::operation_name,
         transaction::{
-            Answer, Blocked, Call, DEMANDS_FROM, LockTable, Mutant, Parts, Site,
-            TransactionCommand, TransactionId, TransactionQuery, Unfinished, scope::KeyTask,
+            Answer, Blocked, Call, DEMANDS_FROM, LockTable, Parts, Site, TransactionCommand,
+            TransactionId, TransactionQuery, Unfinished, scope::KeyTask,
         },
     },
 };
@@ -32,11 +31,6 @@ pub const TRANSACTIONS_FROM: u32 = 2;
 const CLOCK_SKEW_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl<S: AnyState + ?Sized> Replica<S> {
-    /// Enables known bugs of transactions, for tests that must detect them.
-    pub(crate) fn set_transaction_bugs(&mut self, bugs: Bugs<Mutant>) {
-        self.transactions.set_bugs(bugs);
-    }
-
     /// Returns whether a transaction has locked a part of the state.
     #[inline]
     pub fn has_locks(&self) -> bool {
@@ -130,9 +124,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether a transaction has locked what a command uses.
     pub(super) fn is_locked(&self, parts: &Parts) -> bool {
-        self.transactions.has_locks()
-            && !self.transactions.bugs().has(Mutant::CommandIgnoresLock)
-            && self.transactions.holder(parts).is_some()
+        self.transactions.has_locks() && self.transactions.holder(parts).is_some()
     }
 
     /// Carries out an entry of a transaction.
@@ -355,7 +347,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// transaction has locked what the query reads.
     pub fn query(&self, query: &[u8]) -> Reply {
         let reply = self.answer_query(query);
-        if self.read_failure().is_some() && !self.node_bugs.has(NodeMutant::FailedReadAnswered) {
+        if self.read_failure().is_some() && !self.bugs.has(Mutant::FailedReadAnswered) {
             // The query waits, until the server notices the failure and sends it to another node.
             return Err(Rejection::Locked);
         }
@@ -377,7 +369,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Err(Rejection::Malformed);
         }
         self.check_operation(query, false)?;
-        let has_locks = self.has_locks() && !self.transactions.bugs().has(Mutant::QueryIgnoresLock);
+        let has_locks = self.has_locks();
         let is_locked = |parts: &Parts| self.lock_holder(parts).is_some();
         self.machine.answer_encoded(query, has_locks.then_some(&is_locked))
     }

@@ -58,14 +58,6 @@ impl<S: StateMachine> Replica<S> {
         self
     }
 
-    /// Enables a known bug of transactions, for tests that must detect it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_transaction_mutant(mut self, mutant: crate::state::transaction::Mutant) -> Self {
-        self.set_transaction_bugs(Bugs::only(mutant));
-        self
-    }
-
     /// Applies the next committed entry, as [`Self::apply`] does. The leader passes the command
     /// that it [read](Self::check) before it put the entry into the log, so that the command is not
     /// decoded again.

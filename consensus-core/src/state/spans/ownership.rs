@@ -5,15 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{Layout, Mutant, Owner, Span};
+use super::{Layout, Owner, Span};
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        codec::to_compact,
-        time::WallTime,
-    },
+    base::{codec::to_compact, time::WallTime},
     state::{reply::Rejection, request::MARK, versions::Versions},
 };
 
@@ -220,14 +214,9 @@ impl Ownership {
     ///
     /// `counters` are the group's present ones. `Release` records them for the target, so that the
     /// index, time and revisions of a moved key never decrease.
-    pub(crate) fn after(
-        &self,
-        Step { id, action, .. }: &Step,
-        counters: Counters,
-        bugs: Bugs<Mutant>,
-    ) -> Option<Self> {
+    pub(crate) fn after(&self, Step { id, action, .. }: &Step, counters: Counters) -> Option<Self> {
         if *id == self.last {
-            return self.after_later_step(action, counters, bugs);
+            return self.after_later_step(action, counters);
         }
         let may_begin = *id > self.last && self.phase == Phase::Idle;
         if !may_begin {
@@ -271,22 +260,13 @@ impl Ownership {
     /// phase does not allow the step. Only `Release` and `Activate` change the span, and they make
     /// the hand-over's id the new epoch. `Release` also records `counters`, from which the target
     /// will go on counting.
-    fn after_later_step(
-        &self,
-        action: &Action,
-        counters: Counters,
-        bugs: Bugs<Mutant>,
-    ) -> Option<Self> {
-        mutant! { if let Some(next) = wrong::after_step(bugs, self, action) { return Some(next) } }
+    fn after_later_step(&self, action: &Action, counters: Counters) -> Option<Self> {
         let mut next = self.clone();
         next.phase = match (action, &self.phase) {
             // The steps of the source.
             (Action::Freeze, Phase::Copying(given)) => Phase::Frozen(given.clone()),
             (Action::Abort, Phase::Copying(_) | Phase::Frozen(_)) => Phase::Idle,
-            (Action::Release, Phase::Copying(_)) if !bugs.has(Mutant::ReleasedAfterAbort) => {
-                return None;
-            }
-            (Action::Release, Phase::Frozen(given) | Phase::Copying(given)) => {
+            (Action::Release, Phase::Frozen(given)) => {
                 next.span = self.span.as_ref()?.below(&given.span.start);
                 next.epoch = self.last;
                 next.given = Some(given.clone());

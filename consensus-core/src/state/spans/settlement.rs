@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Counters, Layout, Mutant, Ownership, Phase, Span, SpanMap, Step};
-use crate::base::{bug_switch::Bugs, sorted};
+use super::{Counters, Layout, Ownership, Phase, Span, SpanMap, Step};
+use crate::base::sorted;
 
 /// What a copy owns in the new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,22 +21,12 @@ pub struct Settlement {
     pub epoch: u64,
 }
 
-/// Returns what each copy owns in the new cluster, and the spans that no copy has.
+/// Returns what each copy owns in the new cluster, and the gaps: the spans that no copy has.
+/// A gap still gets an owner, so that the new cluster serves every key.
 ///
 /// `copies` are those of a root, which comes first, and of the regions that were split from it.
 /// `None` is a copy that owns nothing, or is lost.
 pub fn settle(layout: Layout, copies: &[Option<Ownership>]) -> (Vec<Settlement>, Vec<Span>) {
-    settle_with(layout, copies, Bugs::default())
-}
-
-/// Returns a settlement for each copy, in the order of `copies`, and the gaps: the spans whose data
-/// no copy keeps. A gap still gets an owner, so that the new cluster serves every key. `bugs` lets
-/// tests enable a known bug.
-fn settle_with(
-    layout: Layout,
-    copies: &[Option<Ownership>],
-    bugs: Bugs<Mutant>,
-) -> (Vec<Settlement>, Vec<Span>) {
     // All copies get the id of the latest hand-over as their epoch. They cannot start again at 0,
     // because routes assume that a root of epoch 0 has all positions.
     let epoch = copies.iter().flatten().map(|copy| copy.last).max().unwrap_or(0);
@@ -44,7 +34,7 @@ fn settle_with(
     let mut gaps = Vec::new();
     // A gap goes to the owner of the part below it, or to the root if there is no such part.
     let mut owner = 0;
-    for (span, winner) in winners(copies, bugs).parts() {
+    for (span, winner) in winners(copies).parts() {
         // A region has one span, so a copy that has one already cannot keep another part.
         if let Some(winner) = *winner
             && let Some(settlement) = settlements.get_mut(winner)
@@ -72,7 +62,7 @@ struct Claim {
 }
 
 /// Returns for each position the index of the copy that has its latest data, if one has.
-fn winners(copies: &[Option<Ownership>], bugs: Bugs<Mutant>) -> SpanMap<Option<usize>> {
+fn winners(copies: &[Option<Ownership>]) -> SpanMap<Option<usize>> {
     let is_released = |id: u64| copies.iter().flatten().any(|source| source.epoch == id);
     let mut claims = Vec::new();
     for (index, copy) in copies.iter().enumerate() {
@@ -87,7 +77,6 @@ fn winners(copies: &[Option<Ownership>], bugs: Bugs<Mutant>) -> SpanMap<Option<u
         // A released span belongs to the target, even if that was not activated yet.
         if let Phase::Loaded(span) = &copy.phase
             && is_released(copy.last)
-            && !bugs.has(Mutant::StagedDataIgnored)
         {
             claims.push(Claim { epoch: copy.last, owner: Some(index), span: span.clone() });
         }
@@ -102,18 +91,6 @@ fn winners(copies: &[Option<Ownership>], bugs: Bugs<Mutant>) -> SpanMap<Option<u
     winners
 }
 
-#[cfg(feature = "mutants")]
-impl Mutant {
-    /// Does what [`settle`] does, with this bug.
-    pub fn settle(
-        self,
-        layout: Layout,
-        copies: &[Option<Ownership>],
-    ) -> (Vec<Settlement>, Vec<Span>) {
-        settle_with(layout, copies, Bugs::only(self))
-    }
-}
-
 impl Ownership {
     /// Does what [`Self::after_entry`] does, for an entry with this step.
     pub(crate) fn after_logged_step(known: Option<Self>, step: Step) -> Option<Self> {
@@ -122,7 +99,7 @@ impl Ownership {
         if matches!(known.phase, Phase::Sweeping(_)) {
             known.phase = Phase::Idle;
         }
-        let changed = known.after(&step, Counters::default(), Bugs::default());
+        let changed = known.after(&step, Counters::default());
         Some(changed.unwrap_or(known))
     }
 }

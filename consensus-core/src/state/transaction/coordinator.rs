@@ -22,10 +22,7 @@
 //! Each group tries its calls at the time of its own log. If the calls of several groups read that
 //! time, the home prepares too, and then all vote again, at the latest of their times.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{command::Decision, mutant::Mutant};
-use crate::base::bug_switch::{Bugs, mutant};
+use super::command::Decision;
 
 /// What a participant does in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,10 +172,6 @@ pub struct Coordinator {
     pub(super) is_ordered: bool,
     pub(super) is_answered: bool,
     pub(super) timing: Timing,
-    /// How many votes were yes. Only a known bug uses it.
-    #[cfg(feature = "mutants")]
-    pub(super) votes: usize,
-    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl Coordinator {
@@ -196,9 +189,6 @@ impl Coordinator {
             is_ordered,
             is_answered: false,
             timing: Timing::Separate,
-            #[cfg(feature = "mutants")]
-            votes: 0,
-            bugs: Bugs::default(),
             roles,
         };
         // A transaction that changes nothing has no home, and can be repeated.
@@ -221,19 +211,6 @@ impl Coordinator {
         self.has_readers() || self.timing != Timing::Separate
     }
 
-    /// Puts a known bug back, for tests that must find it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        self.with_bugs(Bugs::only(mutant))
-    }
-
-    /// Puts the known bugs back that are enabled, if any.
-    #[must_use]
-    pub(crate) fn with_bugs(self, bugs: Bugs<Mutant>) -> Self {
-        Self { bugs, ..self }
-    }
-
     /// Returns whether nothing is left to do.
     pub fn is_done(&self) -> bool {
         let is_over = matches!(self.phase, Phase::Committed | Phase::Aborted | Phase::Unknown);
@@ -250,7 +227,7 @@ impl Coordinator {
     /// Returns whether the request to commit may wait for the locks of the home.
     pub fn may_commit_wait(&self) -> bool {
         let mut from_home = self.roles.iter().skip_while(|role| **role != Role::Home);
-        !from_home.any(|role| *role == Role::Group) || self.bugs.has(Mutant::EarlyHomeWaits)
+        !from_home.any(|role| *role == Role::Group)
     }
 
     /// Handles an event.
@@ -324,7 +301,7 @@ impl Coordinator {
         let mut groups: Vec<usize> =
             self.with_role(Role::Group).filter(|at| self.is(*at, Standing::Idle)).collect();
         let count = self.with_role(Role::Group).count();
-        if groups.is_empty() && self.prepares_home() && !self.bugs.has(Mutant::HomeLocksLate) {
+        if groups.is_empty() && self.prepares_home() {
             groups.extend(idle(Role::Home));
         }
         let is_one = self.is_ordered || count <= 1 || groups.iter().any(|at| self.is_home(*at));
@@ -335,7 +312,7 @@ impl Coordinator {
         if groups.is_empty() {
             return self.check(out);
         }
-        let waits = is_one || self.bugs.has(Mutant::AllWait);
+        let waits = is_one;
         for group in groups {
             self.set(group, Standing::Asked);
             out.push(Effect::Prepare { participant: group, waits });
@@ -357,13 +334,11 @@ impl Coordinator {
     }
 
     fn on_vote(&mut self, participant: usize, vote: Vote, out: &mut Vec<Effect>) {
-        mutant! { if wrong::vote_counted_twice(self, participant, vote, out) { return } }
         if !self.is(participant, Standing::Asked) {
             return;
         }
         if self.phase == Phase::Aborted {
             self.set(participant, Standing::Done);
-            mutant! { if wrong::late_vote_counts(self, participant, vote, out) { return } }
             // It may have prepared its branch after it was told to abort.
             let may_be_prepared = matches!(vote, Vote::Yes | Vote::Lost);
             if may_be_prepared && self.roles.get(participant) != Some(&Role::Reader) {
@@ -394,7 +369,7 @@ impl Coordinator {
     pub(super) fn check(&mut self, out: &mut Vec<Effect>) {
         let readers: Vec<usize> = self.with_role(Role::Reader).collect();
         let needs_no_check = self.only_reads() && readers.len() <= 1;
-        if readers.is_empty() || needs_no_check || self.bugs.has(Mutant::ReadUnchecked) {
+        if readers.is_empty() || needs_no_check {
             return self.decide(out);
         }
         self.phase = Phase::Checking;
@@ -423,7 +398,6 @@ impl Coordinator {
         }
         self.phase = Phase::Deciding;
         out.push(Effect::Commit);
-        mutant! { wrong::commit_before_decision(self, out) }
     }
 
     fn on_decided(&mut self, vote: Vote, out: &mut Vec<Effect>) {
@@ -457,12 +431,11 @@ impl Coordinator {
     }
 
     fn verdict_without_record(&self) -> Verdict {
-        mutant! { if let Some(verdict) = wrong::missing_record_aborts(self) { return verdict } }
         Verdict::Unknown
     }
 
     fn keeps_no_record(&self) -> bool {
-        self.participants_in_doubt().is_empty() && !self.bugs.has(Mutant::MissingRecordAborts)
+        self.participants_in_doubt().is_empty()
     }
 
     /// Returns the participants besides the home that have voted yes, or may have.
@@ -482,7 +455,6 @@ impl Coordinator {
             self.set(*participant, Standing::Committing);
             out.push(Effect::Finish(*participant, Decision::Commit));
         }
-        mutant! { wrong::forgotten_early(self.bugs, &in_doubt, out) }
     }
 
     /// Tells all participants that may have prepared a branch to abort. Nobody waits for their

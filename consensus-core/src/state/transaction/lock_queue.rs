@@ -17,7 +17,6 @@ use super::{
 };
 use crate::{
     base::{
-        node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -172,9 +171,7 @@ impl LockQueue {
                 ) => {
                     if let TransactionCommand::Finish { id, .. } = command {
                         self.cancel_prepares(id);
-                        if !replica.node_bugs.has(NodeMutant::FinishUnnoted) {
-                            self.finishing.insert(submission.ticket, id);
-                        }
+                        self.finishing.insert(submission.ticket, id);
                     }
                     Lock::of_entry(replica.state_type(), &command)
                 }

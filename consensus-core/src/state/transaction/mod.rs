@@ -46,13 +46,10 @@ pub(crate) mod invariants;
 pub(crate) mod key;
 mod lock_queue;
 mod locks;
-mod mutant;
 mod recovery;
 pub(crate) mod reservations;
 pub(crate) mod scope;
 mod table;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 pub use answer::Answer;
 pub(crate) use branch::{Position, Site};
@@ -68,10 +65,6 @@ pub use key::KeyHome;
 pub(crate) use key::KeyState;
 pub use lock_queue::{Admission, LockQueue};
 pub use locks::LockTable;
-#[cfg(not(feature = "mutants"))]
-pub(crate) use mutant::Mutant;
-#[cfg(feature = "mutants")]
-pub use mutant::Mutant;
 pub use recovery::{Action, Heuristic, Recovery, TIME_LIMIT};
 pub(crate) use table::{Blocked, TransactionTable};
 pub use table::{UNFINISHED_MAX, Unfinished, WaitsFor};

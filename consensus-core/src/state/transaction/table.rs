@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     answer::Answer,
     branch::{Branch, Override, Site, copied},
@@ -16,16 +14,13 @@ use super::{
     },
     cutoffs::{Cutoffs, DEMANDS_FROM},
     locks::{ChangeTable, LockTable},
-    mutant::Mutant,
     scope::{KeptReplies, SCOPES_FROM},
 };
 use crate::{
     base::{
-        bug_switch::{Bugs, mutant},
         codec::{
             Decode, DecodeError, Encode, put_all, put_list, put_u64, take_all, take_list, take_u64,
         },
-        node_mutant::Mutant as NodeMutant,
         time::WallTime,
     },
     contract::{log::Index, process::GroupId},
@@ -69,7 +64,6 @@ pub(crate) struct TransactionTable {
     pub(crate) applied: Index,
     /// The effects of the entry that is being applied.
     effects: Collected,
-    pub(super) bugs: Bugs<Mutant>,
 }
 
 /// A transaction that a group has not finished.
@@ -109,17 +103,6 @@ pub enum WaitsFor {
 }
 
 impl TransactionTable {
-    /// Returns the known bugs that are enabled.
-    pub(crate) fn bugs(&self) -> Bugs<Mutant> {
-        self.bugs
-    }
-
-    /// Enables known bugs, for tests that must detect them.
-    pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
-        self.bugs = bugs;
-        mutant! { wrong::restored_read_accepted(self) }
-    }
-
     /// Returns whether a part of the state is locked.
     #[inline]
     pub(crate) fn has_locks(&self) -> bool {
@@ -225,9 +208,7 @@ impl TransactionTable {
 
     /// Returns these calls only if they come from a snapshot. This program has read all others.
     pub(crate) fn restored_calls_committed_by(&self, command: &TransactionCommand) -> &[Call] {
-        let is_unread = |branch: &&Branch| {
-            branch.is_restored && !self.bugs.has(Mutant::UnreadableBranchSkipped)
-        };
+        let is_unread = |branch: &&Branch| branch.is_restored;
         self.branch_committed_by(command).filter(is_unread).map_or(&[], |branch| &branch.calls)
     }
 
@@ -379,7 +360,7 @@ impl TransactionTable {
         if let Some(answer) = self.check_locks(&parts, waits)? {
             return Ok(answer);
         }
-        let replies = match self.try_calls(state, site, &parts, calls, Mutant::EffectAtPrepare) {
+        let replies = match self.try_calls(state, site, &parts, calls) {
             Ok(tried) => self.keep_numbers(tried),
             Err(refusal) => return Ok(refusal),
         };
@@ -411,7 +392,7 @@ impl TransactionTable {
         let Some(mut branch) = self.branches.remove(&id) else { return Answer::Expired };
         // The rest of the position is new too, so that the trial draws numbers that are still free.
         site.position.now = to.max(branch.position.now);
-        match self.try_calls(state, site, &branch.parts, &branch.calls, Mutant::EffectAtPrepare) {
+        match self.try_calls(state, site, &branch.parts, &branch.calls) {
             Ok(tried) => {
                 let replies = self.keep_numbers(tried);
                 branch.position = site.position;
@@ -432,17 +413,13 @@ impl TransactionTable {
     }
 
     /// Carries calls out on a copy of the parts that they use, so that the state stays as it is.
-    /// `no_copy` is the bug that does without the copy.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     fn try_calls<S: AnyState + ?Sized>(
         &self,
         state: &mut S,
         site: Site<'_>,
         parts: &Parts,
         calls: &[Call],
-        no_copy: Mutant,
     ) -> Result<(Vec<Bytes>, Collected), Answer> {
-        mutant! { if self.bugs.has(no_copy) { return wrong::try_without_copy(state, site, calls) } }
         let mut copy = copy_for_trial(state, parts, calls);
         carry_out(&mut *copy, site.for_trial(), calls)
     }
@@ -450,9 +427,7 @@ impl TransactionTable {
     /// Returns the replies of a trial. Its effects are dropped, but the numbers that it has drawn
     /// stay taken, because the commit gets them again.
     fn keep_numbers(&mut self, (replies, mut effects): (Vec<Bytes>, Collected)) -> Vec<Bytes> {
-        if !self.bugs.has(Mutant::TrialEffectsKept) {
-            effects.items.clear();
-        }
+        effects.items.clear();
         self.effects = effects;
         replies
     }
@@ -460,7 +435,6 @@ impl TransactionTable {
     /// Returns the answer if another transaction has locked one of these parts.
     fn check_locks(&self, parts: &Parts, waits: bool) -> Result<Option<Answer>, Blocked> {
         match self.locks.holder(parts) {
-            Some(_) if self.bugs.has(Mutant::LockIgnored) => Ok(None),
             Some(_) if waits => Err(Blocked),
             Some(by) => Ok(Some(Answer::Locked { by })),
             None => Ok(None),
@@ -469,8 +443,8 @@ impl TransactionTable {
 
     /// Returns whether a participant may have been told already that the transaction is aborted.
     fn is_too_late_to_commit(&self, now: WallTime, id: TransactionId, expires: WallTime) -> bool {
-        let has_expired = now > expires && !self.bugs.has(Mutant::ExpiredCommits);
-        let is_cut_off = self.cutoffs.has_passed(now, id) && !self.bugs.has(Mutant::CutoffIgnored);
+        let has_expired = now > expires;
+        let is_cut_off = self.cutoffs.has_passed(now, id);
         has_expired || is_cut_off
     }
 
@@ -501,14 +475,12 @@ impl TransactionTable {
             self.finish(state, site, id, Decision::Commit);
             prepared.unwrap_or_default()
         } else {
-            let tried = self.try_calls(state, site, &parts, calls, Mutant::RefusalLeavesChanges);
+            let tried = self.try_calls(state, site, &parts, calls);
             let replies = match tried {
                 Ok(tried) => self.keep_numbers(tried),
                 Err(refusal) => return Ok(refusal),
             };
-            if !self.bugs.has(Mutant::RefusalLeavesChanges) {
-                self.effects = carry_out(state, site, calls).unwrap_or_default().1;
-            }
+            self.effects = carry_out(state, site, calls).unwrap_or_default().1;
             self.changes.note(&parts, self.applied);
             replies
         };
@@ -537,7 +509,7 @@ impl TransactionTable {
         }
         if let Some(branch) = self.branches.remove(&id) {
             self.locks.unlock(id, &branch.parts);
-            if decision == Decision::Commit && !self.bugs.has(Mutant::EffectAtPrepare) {
+            if decision == Decision::Commit {
                 // The parts are as they were when the calls were tried, so the replies are the
                 // same.
                 let prepared =
@@ -566,9 +538,7 @@ impl TransactionTable {
         self.finish(state, site, id, decision);
         let at = site.position.now;
         let overridden = Override { decision, home, expires, at, actual: None };
-        if !self.bugs.has(Mutant::OverrideForgotten) {
-            self.overrides.insert(id, overridden);
-        }
+        self.overrides.insert(id, overridden);
         Answer::Done
     }
 
@@ -581,7 +551,7 @@ impl TransactionTable {
             let without_replies = Answer::Decided(Some(Decision::Commit));
             return replies.clone().map_or(without_replies, KeptReplies::into_answer);
         }
-        let has_expired = now > expires || self.bugs.has(Mutant::AbortPresumedEarly);
+        let has_expired = now > expires;
         Answer::Decided(
             (has_expired || self.cutoffs.has_passed(now, id)).then_some(Decision::Abort),
         )
@@ -623,8 +593,7 @@ impl TransactionTable {
             }
             TransactionQuery::IsUnchanged { since, queries } => {
                 let parts = Parts::of_calls(state.state_type(), &calls(queries));
-                let is_locked = self.locks.holder(&parts).is_some()
-                    && !self.bugs.has(Mutant::LockedReadAccepted);
+                let is_locked = self.locks.holder(&parts).is_some();
                 let is_same = self.changes.is_unchanged(&parts, since) && !is_locked;
                 Ok(Answer::IsUnchanged(is_same))
             }
@@ -648,9 +617,7 @@ impl TransactionTable {
     }
 
     /// Appends everything that a snapshot must contain.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(crate) fn put(&self, framework: u32, node_bugs: Bugs<NodeMutant>, out: &mut Vec<u8>) {
-        mutant! { if wrong::put_with_losses(self, framework, node_bugs, out) { return } }
+    pub(crate) fn put(&self, framework: u32, out: &mut Vec<u8>) {
         put_all(out, self.branches.iter(), |out, (id, branch)| {
             id.encode(out);
             branch.put(out);

@@ -13,10 +13,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 pub(crate) use self::errors::is_error;
 pub use self::errors::is_error_of_result;
 use super::state_machine::{Cx, Failure, StateMachine, Undo};
-use crate::base::{
-    msgpack::{Nils, write_state},
-    node_mutant::Mutant,
-};
+use crate::base::msgpack::{Nils, write_state};
+use crate::state::mutant::Mutant;
 
 /// Applies a command to one state. If it fails, it has no effects, `cx.failure` is set, and the
 /// state is treated as `cx.undo` says.

@@ -25,15 +25,6 @@
 //! incarnation tells them apart. An old copy is not detected if no running peer knows of the newer
 //! disk.
 
-mod mutant;
-
-#[cfg(feature = "mutants")]
-pub use mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-pub(crate) use mutant::Mutant;
-
-use crate::base::bug_switch::Bugs;
-
 /// A process of a node, from its start to its end. The process draws the number when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Process(pub u64);
@@ -75,22 +66,13 @@ pub enum Impostor {
 pub struct Record {
     process: Option<Process>,
     batches: u64,
-    bugs: Bugs<Mutant>,
 }
 
 impl Record {
     /// Makes the record that was kept across a restart, from the process that connected last and
     /// the number of durable batches in its journal.
     pub fn kept(process: Option<Process>, batches: u64) -> Self {
-        Self { process, batches, bugs: Bugs::default() }
-    }
-
-    /// Puts a known bug back, for tests that must find it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self
+        Self { process, batches }
     }
 
     /// Returns the process that connected last.
@@ -114,12 +96,12 @@ impl Record {
     pub fn greet(&mut self, greeting: Greeting, is_live: bool) -> Result<(), Impostor> {
         let Greeting { process, began } = greeting;
         if self.process != Some(process) {
-            if is_live && self.process.is_some() && !self.bugs.has(Mutant::CopyAccepted) {
+            if is_live && self.process.is_some() {
                 return Err(Impostor::Copy);
             }
             // The count at the start of the process is compared. A process on an old disk may since
             // have written as many batches as the newer disk had, but different ones.
-            if began < self.batches && !self.bugs.has(Mutant::OldDiskAccepted) {
+            if began < self.batches {
                 return Err(Impostor::OldDisk { had: self.batches, has: began });
             }
         }

@@ -1,7 +1,6 @@
 //! The configuration of a journal, and its limits.
 
 use super::{batch, segment};
-use crate::{base::bug_switch::Bugs, storage::identity::Mutant};
 
 /// The minimum length of a segment. A shorter one would consist mostly of headers.
 const SEGMENT_BYTES_MIN: usize = 4 << 10;
@@ -13,7 +12,6 @@ pub(super) const SEGMENT_BYTES_MAX: usize = 1 << 30;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     segment_bytes: usize,
-    bugs: Bugs<Mutant>,
 }
 
 impl Config {
@@ -33,10 +31,6 @@ impl Config {
         self.batch_bytes_max() - batch::OVERHEAD_BYTES - batch::RECORD_BYTES
     }
 
-    pub(super) fn bugs(&self) -> Bugs<Mutant> {
-        self.bugs
-    }
-
     /// Returns the maximum length of a batch, which fills a whole segment.
     pub(super) fn batch_bytes_max(&self) -> usize {
         self.segment_bytes - segment::HEADER_BYTES
@@ -47,7 +41,7 @@ impl Default for Config {
     fn default() -> Self {
         // With this length, new segments are rare, and recovery does not read many released
         // records.
-        Self { segment_bytes: 16 << 20, bugs: Bugs::default() }
+        Self { segment_bytes: 16 << 20 }
     }
 }
 
@@ -64,14 +58,6 @@ impl Builder {
     #[must_use]
     pub fn segment_bytes(mut self, bytes: usize) -> Self {
         self.config.segment_bytes = bytes;
-        self
-    }
-
-    /// Enables a known bug again, for tests that must detect it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn mutant(mut self, mutant: Mutant) -> Self {
-        self.config.bugs = Bugs::only(mutant);
         self
     }
 

@@ -178,7 +178,7 @@ impl<D: Disk> Journal<D> {
         id: JournalId,
         config: Config,
     ) -> Result<(Self, Recovered), JournalError> {
-        let (state, recovered) = recovery::recover(&mut disk, id, config.bugs())?;
+        let (state, recovered) = recovery::recover(&mut disk, id)?;
         let State { retention, tail, next_segment, link, torn } = state;
         let staging = Staging::new(config.batch_bytes_max());
         let stats = Stats::default();

@@ -12,11 +12,7 @@ use super::{
     segment::{self, Header},
     sum::Place,
 };
-use crate::{
-    base::bug_switch::Bugs,
-    contract::process::{GroupId, Token},
-    storage::identity::Mutant,
-};
+use crate::contract::process::{GroupId, Token};
 
 /// The records of a journal when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,10 +68,9 @@ pub(super) struct State {
 pub(super) fn recover<D: Disk>(
     disk: &mut D,
     journal: JournalId,
-    bugs: Bugs<Mutant>,
 ) -> Result<(State, Recovered), JournalError> {
     let (numbers, leftovers) = list(disk)?;
-    let mut reader = Reader::new(journal, bugs);
+    let mut reader = Reader::new(journal);
     for number in &numbers {
         let bytes = disk.read(&segment::name(*number))?;
         reader.read(*number, bytes, Some(number) == numbers.last())?;
@@ -156,18 +151,16 @@ struct Reader {
     last: Option<Segment>,
     /// The expected link of the next batch.
     link: Link,
-    bugs: Bugs<Mutant>,
 }
 
 impl Reader {
-    fn new(journal: JournalId, bugs: Bugs<Mutant>) -> Self {
+    fn new(journal: JournalId) -> Self {
         Self {
             journal,
             records: BTreeMap::new(),
             retention: Retention::default(),
             last: None,
             link: Link::FIRST,
-            bugs,
         }
     }
 
@@ -183,9 +176,6 @@ impl Reader {
         let Some(header) = Header::read(&bytes, &file, number, self.journal)? else {
             if !is_last {
                 return corrupt(0, "its header is missing, and other segments follow");
-            }
-            if self.bugs.has(Mutant::ShortSegmentUsed) {
-                return Ok(());
             }
             return Err(JournalError::Shortened { file });
         };

@@ -9,14 +9,13 @@ use std::{
 };
 
 use super::{
-    Cut, Manifest, Mutant, Reader, SnapshotError,
+    Cut, Manifest, Reader, SnapshotError,
     manifest::{CHUNK_BYTES_MAX, is_too_long, sum},
     parts::Outline,
     store,
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::Encode,
         msgpack::{EncodeError, Nils},
         time::WallTime,
@@ -53,7 +52,6 @@ pub struct Draft<D: Disk> {
     sums: Vec<u64>,
     length: u64,
     failure: Option<SnapshotError>,
-    bugs: Bugs<Mutant>,
 }
 
 impl<D: Disk> Draft<D> {
@@ -78,16 +76,7 @@ impl<D: Disk> Draft<D> {
             sums: Vec::new(),
             length: 0,
             failure: None,
-            bugs: Bugs::default(),
         })
-    }
-
-    /// Enables a known bug, for tests that must detect it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self
     }
 
     /// Writes `replica`, reads it back, and makes the snapshot durable.
@@ -166,27 +155,22 @@ impl<D: Disk> Draft<D> {
     ) -> Result<Manifest, SnapshotError> {
         let saved = written.and_then(|nils| {
             let manifest = self.complete(at)?;
-            if !self.bugs.has(Mutant::SnapshotNotReadBack) {
-                let read = catch_unwind(AssertUnwindSafe(|| {
-                    // Idempotency keys are not kept when they are read back.
-                    let length = manifest.length.saturating_sub(key_bytes);
-                    let bytes_max = if length <= WHOLE_BYTES { u64::MAX } else { bytes_max() };
-                    if length <= bytes_max {
-                        return self.read_back(empty, &manifest, &nils);
+            let read = catch_unwind(AssertUnwindSafe(|| {
+                // Idempotency keys are not kept when they are read back.
+                let length = manifest.length.saturating_sub(key_bytes);
+                let bytes_max = if length <= WHOLE_BYTES { u64::MAX } else { bytes_max() };
+                if length <= bytes_max {
+                    return self.read_back(empty, &manifest, &nils);
+                }
+                let read = match nils.first_error() {
+                    Some(error) => Err(io::Error::other(error)),
+                    None => {
+                        self.read_back_parts(&manifest, has_effects, bytes_max, empty.state_type())
                     }
-                    let read = match nils.first_error() {
-                        Some(error) => Err(io::Error::other(error)),
-                        None => self.read_back_parts(
-                            &manifest,
-                            has_effects,
-                            bytes_max,
-                            empty.state_type(),
-                        ),
-                    };
-                    read.map_err(|error| unreadable(format_args!("{error} ({IN_PARTS})")))
-                }));
-                read.unwrap_or_else(|_| Err(unreadable("reading it panics")))?;
-            }
+                };
+                read.map_err(|error| unreadable(format_args!("{error} ({IN_PARTS})")))
+            }));
+            read.unwrap_or_else(|_| Err(unreadable("reading it panics")))?;
             self.publish(manifest)
         });
         self.clean_up(saved)
@@ -288,7 +272,7 @@ impl<D: Disk> Draft<D> {
 
     fn publish(&mut self, manifest: Manifest) -> Result<Manifest, SnapshotError> {
         let draft = store::draft_name(&self.cut);
-        publish(&mut self.disk, &draft, &manifest, self.bugs)?;
+        publish(&mut self.disk, &draft, &manifest)?;
         Ok(manifest)
     }
 
@@ -301,8 +285,7 @@ impl<D: Disk> Draft<D> {
         }
         self.sums.push(sum(self.group, &self.cut, self.sums.len(), &self.chunk));
         self.chunk.clear();
-        if self.sums.len().is_multiple_of(SYNC_CHUNKS) && !self.bugs.has(Mutant::SnapshotNotSynced)
-        {
+        if self.sums.len().is_multiple_of(SYNC_CHUNKS) {
             self.disk.sync(&draft)?;
         }
         Ok(())
@@ -351,11 +334,8 @@ pub(super) fn publish<D: Disk>(
     disk: &mut D,
     draft: &str,
     manifest: &Manifest,
-    bugs: Bugs<Mutant>,
 ) -> Result<(), DiskError> {
-    if !bugs.has(Mutant::SnapshotNotSynced) {
-        disk.sync(draft)?;
-    }
+    disk.sync(draft)?;
     let id = manifest.id();
     disk.rename(draft, &store::body_name(id))?;
     let unfinished = store::unfinished_manifest_name(id);

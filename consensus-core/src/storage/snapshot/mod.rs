@@ -62,7 +62,6 @@
 
 mod draft;
 mod manifest;
-mod mutant;
 mod parts;
 mod reader;
 mod schedule;
@@ -70,10 +69,6 @@ mod store;
 
 pub use draft::Draft;
 pub use manifest::{CHUNK_BYTES_MAX, Manifest};
-#[cfg(feature = "mutants")]
-pub use mutant::Mutant;
-#[cfg(not(feature = "mutants"))]
-use mutant::Mutant;
 pub use reader::Reader;
 pub(crate) use schedule::{SnapshotSchedule, SnapshotThresholds};
 pub use store::{Opened, Received, Store};

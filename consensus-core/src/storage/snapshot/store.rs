@@ -3,10 +3,9 @@
 
 use bytes::Bytes;
 
-use super::{Cut, Manifest, Mutant, Reader, Saved, SnapshotError, SnapshotId, draft::publish};
+use super::{Cut, Manifest, Reader, Saved, SnapshotError, SnapshotId, draft::publish};
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{Decode, Encode},
         sorted::SortedMap,
     },
@@ -61,7 +60,6 @@ pub struct Store<D> {
     group: GroupId,
     whole: SortedMap<SnapshotId, Manifest>,
     receiving: Option<Receiving>,
-    bugs: Bugs<Mutant>,
 }
 
 /// A snapshot that is being received from a peer.
@@ -100,8 +98,7 @@ impl<D: Disk> Store<D> {
     /// # Errors
     /// [`DiskError`].
     pub fn open(disk: D, group: GroupId) -> Result<(Self, Opened), DiskError> {
-        let bugs = Bugs::default();
-        let mut store = Self { disk, group, whole: SortedMap::new(), receiving: None, bugs };
+        let mut store = Self { disk, group, whole: SortedMap::new(), receiving: None };
         let mut opened = Opened::default();
         let files = store.disk.list()?;
         for file in &files {
@@ -133,14 +130,6 @@ impl<D: Disk> Store<D> {
         }
         opened.unfinished = leftovers.len();
         Ok((store, opened))
-    }
-
-    /// Enables a known bug, for tests that must detect it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self
     }
 
     /// Returns the manifests of all complete snapshots, oldest first.
@@ -214,12 +203,11 @@ impl<D: Disk> Store<D> {
         if part == 0 && self.receiving.as_ref().is_none_or(|receiving| receiving.id != id) {
             self.begin(id, bytes)?;
         }
-        let takes_any = self.bugs.has(Mutant::AnyPartTaken);
-        let mine = self.receiving.as_mut().filter(|receiving| receiving.id == id || takes_any);
+        let mine = self.receiving.as_mut().filter(|receiving| receiving.id == id);
         let Some(receiving) = mine else { return Ok(Received { next: 0, whole: None }) };
         let next = receiving.next as u32 + 1;
         let fits = receiving.manifest.verifies(receiving.next, bytes);
-        if part == next && (fits || takes_any) {
+        if part == next && fits {
             self.disk.append(&receiving_name(receiving.id), bytes)?;
             receiving.next += 1;
         }
@@ -252,7 +240,7 @@ impl<D: Disk> Store<D> {
         let Some(Receiving { id, manifest, .. }) = self.receiving.take() else {
             return Ok(Received { next, whole: None });
         };
-        publish(&mut self.disk, &receiving_name(id), &manifest, self.bugs)?;
+        publish(&mut self.disk, &receiving_name(id), &manifest)?;
         let saved = Saved::from(&manifest);
         self.whole.insert(id, manifest);
         Ok(Received { next, whole: Some(saved) })

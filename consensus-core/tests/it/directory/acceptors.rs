@@ -29,7 +29,6 @@ struct Host<P: Protocol> {
 
 struct World<P: Protocol> {
     random: Random,
-    mutant: Option<Mutant>,
     now: Time,
     /// The state of the directory after each entry.
     log: Vec<Directory>,
@@ -46,7 +45,6 @@ pub(super) fn run<P: Protocol>(seed: u64, mutant: Option<Mutant>) {
     let first = mutant.into_iter().fold(enrolled(&founders, &founders), Directory::with_mutant);
     let mut world = World::<P> {
         random: Random::new(seed, 0),
-        mutant,
         now: Time::ZERO,
         log: vec![first],
         reports: Vec::new(),
@@ -77,7 +75,7 @@ impl<P: Protocol> World<P> {
         let acceptors =
             self.log.iter().map(Directory::acceptors).find(|acceptors| acceptors.number() == set);
         let config = P::configure(node, acceptors.unwrap().members().clone());
-        self.mutant.into_iter().fold(P::recover(config, self.now, records).unwrap(), P::with_mutant)
+        P::recover(config, self.now, records).unwrap()
     }
 
     fn start_set(&mut self) {

@@ -9,7 +9,7 @@ use consensus_core::{
         Decision, HostControl, Report, Transaction, TransactionId, Transactions, Vote, paxos_commit,
     },
     decisions::{Control, Decisions, Named},
-    directory::{Acceptors, Mutant, Votes, Voting},
+    directory::{Acceptors, Votes, Voting},
     sim::Random,
 };
 
@@ -50,10 +50,6 @@ pub(super) trait Protocol: Process {
     fn check_end(&self, set: &Acceptors, results: &Results);
 
     fn conclude(&mut self, _: &Acceptors) {}
-
-    fn with_mutant(self, _: Mutant) -> Self {
-        self
-    }
 }
 
 impl<R: Deciding + Voting> Protocol for Decisions<R> {
@@ -90,10 +86,6 @@ impl<R: Deciding + Voting> Protocol for Decisions<R> {
         for (name, _) in self.names().filter(|(_, is_chosen)| *is_chosen) {
             assert_eq!(self.chosen(name), set.values().get(&**name));
         }
-    }
-
-    fn with_mutant(self, mutant: Mutant) -> Self {
-        self.with_mutant(mutant)
     }
 }
 

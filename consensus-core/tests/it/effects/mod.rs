@@ -3,7 +3,6 @@
 mod actor;
 mod node;
 mod random;
-#[cfg(feature = "mutants")]
 mod sinks;
 
 use consensus_core::{

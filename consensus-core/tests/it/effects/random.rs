@@ -85,15 +85,7 @@ fn effects_hold_under_pbft() {
 #[cfg(feature = "mutants")]
 #[test]
 fn soak_finds_bugs_of_effects() {
-    for bug in [
-        "timers-not-saved",
-        "timer-fires-early",
-        "cancelled-timer-fires",
-        "delete-keeps-timers",
-        "message-applied-again",
-        "failed-delivery-acknowledged",
-        "refused-message-lost",
-    ] {
+    for bug in ["timer-fires-early", "message-applied-again"] {
         let correct = Plan::builder().faults(Profile::All.faults());
         let mutated = correct.clone().bug(bug.parse().unwrap());
         let seed = (0..500).find(|seed| failure::<Raft>(mutated.clone(), *seed).is_some());

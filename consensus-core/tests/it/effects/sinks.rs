@@ -5,7 +5,6 @@ use consensus_core::{
     GroupId, WallTime,
     client::{Ask, Attempt, Attempted, Request},
     effects::{DEAD_LETTERS_LIMIT, EffectCommand},
-    mutants::NodeMutant,
     replica::{Body, Rejection},
     server::{Input, Server},
     transaction::{Call, Decision::Commit, TransactionCommand, TransactionId},
@@ -19,28 +18,15 @@ use super::{
     },
     node::{Node, command},
 };
-use crate::{bug, kv};
+use crate::kv;
 
 /// Returns a leader whose state "a" has sent a message to a sink, and that message's revision.
-fn with_message(mutant: Option<NodeMutant>) -> (Node, u64) {
+fn with_message() -> (Node, u64) {
     let mut node = Node::new(1);
-    let mut config = node.server.config().clone();
-    config.node_bug = mutant;
-    node.server = Server::new(config, node.saved(), &mut Vec::new());
     node.route(1);
     node.run("a", [Mail(1)]);
     let revision = node.tables().counter();
     (node, revision)
-}
-
-/// Checks that a script passes, and that it fails with the mutant.
-fn pin(mutant: NodeMutant, script: fn(Node, u64)) {
-    let run = |mutant| {
-        let (node, revision) = with_message(mutant);
-        script(node, revision);
-    };
-    run(None);
-    assert!(bug::with(None, || run(Some(mutant))).is_err(), "{mutant:?} is not found");
 }
 
 fn reply(key: &str, revision: u64, steps: impl Into<Vec<Step>>) -> Bytes {
@@ -51,68 +37,63 @@ fn reply(key: &str, revision: u64, steps: impl Into<Vec<Step>>) -> Bytes {
 // although it finds its state deleted.
 #[test]
 fn only_the_first_reply_counts() {
-    pin(NodeMutant::ReplyAppliedAgain, |mut node, revision| {
-        node.run("a", [Note(0), Delete]);
-        node.commit(reply("a", revision, [Note(1)])).unwrap();
-        node.restart(0);
-        node.commit(reply("a", revision, [Note(2)])).unwrap();
-        assert_eq!(node.notes("a"), [1]);
-        assert!(node.tables().outbox().is_empty());
-    });
+    let (mut node, revision) = with_message();
+    node.run("a", [Note(0), Delete]);
+    node.commit(reply("a", revision, [Note(1)])).unwrap();
+    node.restart(0);
+    node.commit(reply("a", revision, [Note(2)])).unwrap();
+    assert_eq!(node.notes("a"), [1]);
+    assert!(node.tables().outbox().is_empty());
 }
 
 // Goal: a late reply finds another key's message at its revision, as after a merge, and does nothing.
 #[test]
 fn reply_completes_only_a_message_of_its_key() {
-    pin(NodeMutant::ReplyIgnoresKey, |mut node, revision| {
-        node.commit(reply("b", revision, [Note(1)])).unwrap();
-        assert_eq!(node.notes("b"), NONE);
-        assert_eq!(node.tables().outbox().len(), 1);
-    });
+    let (mut node, revision) = with_message();
+    node.commit(reply("b", revision, [Note(1)])).unwrap();
+    assert_eq!(node.notes("b"), NONE);
+    assert_eq!(node.tables().outbox().len(), 1);
 }
 
 // Goal: a reply that meets a transaction's lock leaves its message, so that its repeat counts.
 #[test]
 fn reply_waits_for_a_lock() {
-    pin(NodeMutant::LockedReplyLost, |mut node, revision| {
-        node.prepare(1, "a", [Note(1)]);
-        assert_eq!(node.commit(reply("a", revision, [Note(2)])), Err(Rejection::Locked));
-        node.call(Ask::Command(reply("a", revision, [Note(2)])));
-        node.finish(1, Commit);
-        assert_eq!(node.notes("a"), [1, 2]);
-    });
+    let (mut node, revision) = with_message();
+    node.prepare(1, "a", [Note(1)]);
+    assert_eq!(node.commit(reply("a", revision, [Note(2)])), Err(Rejection::Locked));
+    node.call(Ask::Command(reply("a", revision, [Note(2)])));
+    node.finish(1, Commit);
+    assert_eq!(node.notes("a"), [1, 2]);
 }
 
 // Goal: the reply is kept for an operator's retry, and the sink is not called again.
 #[test]
 fn refused_reply_becomes_a_dead_letter() {
-    pin(NodeMutant::RefusedReplyLost, |mut node, revision| {
-        node.commit(reply("a", revision, [Require, Note(2)])).unwrap();
-        assert!(node.tables().outbox().is_empty());
-        let letter = node.tables().dead_letters().first().unwrap().revision();
-        node.run("a", [Note(1)]);
-        assert_eq!(node.order(EffectCommand::RetryLetter(letter)), 1);
-        assert_eq!(node.notes("a"), [1, 2]);
-    });
+    let (mut node, revision) = with_message();
+    node.commit(reply("a", revision, [Require, Note(2)])).unwrap();
+    assert!(node.tables().outbox().is_empty());
+    let letter = node.tables().dead_letters().first().unwrap().revision();
+    node.run("a", [Note(1)]);
+    assert_eq!(node.order(EffectCommand::RetryLetter(letter)), 1);
+    assert_eq!(node.notes("a"), [1, 2]);
 }
 
 // Goal: a full outbox refuses a caller and admits a reply. A reply that sends one message does not
 // make it grow.
 #[test]
 fn full_outbox_admits_a_reply() {
-    pin(NodeMutant::FullOutboxRefusesReply, |mut node, revision| {
-        node.run("a", vec![Mail(2); OUTBOX - 1]);
-        node.run("a", [Note(1)]);
-        node.call(Ask::Command(reply("a", revision, [Note(2), Mail(3)])));
-        assert_eq!(node.notes("a"), [2]);
-        assert_eq!(node.tables().outbox().len(), OUTBOX);
-    });
+    let (mut node, revision) = with_message();
+    node.run("a", vec![Mail(2); OUTBOX - 1]);
+    node.run("a", [Note(1)]);
+    node.call(Ask::Command(reply("a", revision, [Note(2), Mail(3)])));
+    assert_eq!(node.notes("a"), [2]);
+    assert_eq!(node.tables().outbox().len(), OUTBOX);
 }
 
 // Goal: while no further dead letter could be kept, the message stays, and the entry says so.
 #[test]
 fn reply_waits_for_room_among_the_dead_letters() {
-    let (mut node, revision) = with_message(None);
+    let (mut node, revision) = with_message();
     let mut other = Node::new(2);
     other.run("x", vec![Tell("b".into(), vec![Require]); DEAD_LETTERS_LIMIT.items]);
     other.deliver_all(&mut node);

@@ -21,7 +21,7 @@ use self::shapes::{
     Adjacent, Draw, Flat, Kind, Numbers, Options, Patch, Shape, Skips, Tagged, Texts, Unordered,
     Untagged,
 };
-use crate::{bug, kv, runner::id};
+use crate::{kv, runner::id};
 
 const GROUP: GroupId = GroupId(8);
 
@@ -140,7 +140,7 @@ pub(crate) fn save<S: StateMachine>(
 ) -> Result<Manifest, SnapshotError> {
     let members: Members = (1..=3).map(id).collect();
     let cut = Cut { index: replica.applied(), term: 1, membership: members.into() };
-    bug::draft(Draft::begin(disk, GROUP, cut, 64)?).save_and_drop(replica)
+    Draft::begin(disk, GROUP, cut, 64)?.save_and_drop(replica)
 }
 
 /// Checks random values of a type. An accepted value has the encoding of `rmp_serde`, and never

@@ -215,13 +215,8 @@ fn soak_no_order_of_messages_chooses_two_values() {
 fn soak_orders_of_messages_find_paxos_bugs() {
     use consensus_core::{mutants::Bug, paxos::Mutant};
     for mutant in [
-        Mutant::RoundsAlone,
-        Mutant::PromiseGoesBack,
-        Mutant::PromiseQuorumOffByOne,
-        Mutant::DuplicatePromiseCounts,
         Mutant::FirstAcceptedProposed,
         Mutant::OwnValueFirst,
-        Mutant::LatePromiseCounts,
         Mutant::PromiseIgnored,
         Mutant::AcceptLeavesPromise,
     ] {

@@ -87,9 +87,6 @@ mod mutants {
         const OWN_VALUE_FIRST: Bug;
 
         fn bugs() -> Vec<Bug>;
-
-        /// Returns whether a few hundred seeds are not enough to find the bug reliably.
-        fn is_rare(bug: Bug) -> bool;
     }
 
     impl Known for paxos::Role {
@@ -98,10 +95,6 @@ mod mutants {
         fn bugs() -> Vec<Bug> {
             Bug::of_paxos().collect()
         }
-
-        fn is_rare(bug: Bug) -> bool {
-            bug.is_seldom() || bug == Bug::Paxos(paxos::Mutant::ReadJoinsRunningBallot)
-        }
     }
 
     impl Known for fast_paxos::Role {
@@ -109,10 +102,6 @@ mod mutants {
 
         fn bugs() -> Vec<Bug> {
             Bug::of_fast_paxos().collect()
-        }
-
-        fn is_rare(bug: Bug) -> bool {
-            bug.is_seldom()
         }
     }
 
@@ -130,11 +119,9 @@ mod mutants {
         plan_with(bug, seed)
     }
 
-    // Goal: random runs find each bug that is put back, except for the rare ones.
-    // `consensus sim --mutants` runs enough seeds for all bugs except those for which `is_seldom`
-    // is true.
+    // Goal: random runs find each bug that is put back.
     fn soak_finds_bugs<P: Known>() {
-        for bug in P::bugs().into_iter().filter(|bug| !P::is_rare(*bug)) {
+        for bug in P::bugs() {
             catching_plan::<P>(bug);
         }
     }

@@ -13,8 +13,6 @@ use consensus_core::{
     },
 };
 
-use crate::bug;
-
 pub(crate) const ID: SagaId = SagaId(7);
 const COORDINATOR: CoordinatorId = CoordinatorId(1);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,7 +76,7 @@ pub(crate) struct Harness {
 impl Harness {
     /// Begins a saga, without making any record durable.
     pub(crate) fn begin(graph: Arc<Graph>) -> Self {
-        let mut ledger = bug::ledger(Ledger::default());
+        let mut ledger = Ledger::default();
         let epoch = ledger.claim();
         let now = Time::ZERO;
         let mut out = Vec::new();
@@ -87,8 +85,8 @@ impl Harness {
         let mut harness = Self {
             graph,
             ledger,
-            barrier: bug::barrier(Barrier::default()),
-            saga: bug::saga(saga),
+            barrier: Barrier::default(),
+            saga: saga,
             now,
             epoch,
             appends: Vec::new(),
@@ -240,7 +238,7 @@ impl Harness {
         let mut out = Vec::new();
         let graph = Arc::clone(&self.graph);
         let saga = Saga::resume((ID, graph), self.epoch, &log, self.now, &mut out)?;
-        self.saga = bug::saga(saga);
+        self.saga = saga;
         self.take(out);
         Ok(())
     }

@@ -8,8 +8,6 @@ use consensus_core::saga::{
     SagaId, Seq, Start, StartError, StepId,
 };
 
-use crate::bug;
-
 const OUTER: SagaId = SagaId(1);
 const OTHER: SagaId = SagaId(2);
 const STEP: StepId = StepId(3);
@@ -28,9 +26,9 @@ struct SagaStore {
 
 impl SagaStore {
     fn new() -> Self {
-        let mut ledger = bug::ledger(Ledger::default());
+        let mut ledger = Ledger::default();
         let epoch = ledger.claim();
-        Self { nested_sagas: bug::nested_sagas(NestedSagas::default()), ledger, epoch }
+        Self { nested_sagas: NestedSagas::default(), ledger, epoch }
     }
 
     fn start_as(

@@ -13,7 +13,6 @@ use rand_chacha::{
 };
 
 use super::harness::{Harness, ID, graph, request};
-use crate::bug;
 
 const EPOCH: Epoch = Epoch(3);
 
@@ -26,7 +25,7 @@ fn aged(place: u64, oldest: u64) -> Age {
 }
 
 fn barrier() -> Barrier {
-    bug::barrier(Barrier::default())
+    Barrier::default()
 }
 
 fn done(text: &'static str) -> Answer {

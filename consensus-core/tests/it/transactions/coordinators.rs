@@ -2,8 +2,6 @@
 
 use consensus_core::transaction::{Coordinator, Decision, Effect, Event, Role, Verdict, Vote};
 
-use crate::bug;
-
 const COMMIT: Decision = Decision::Commit;
 const ABORT: Decision = Decision::Abort;
 
@@ -20,7 +18,7 @@ impl Script {
         let mut out = Vec::new();
         let coordinator = Coordinator::start(roles.to_vec(), is_ordered, is_keyed, &mut out);
         assert_eq!(out, first);
-        Self(bug::coordinator(coordinator))
+        Self(coordinator)
     }
 
     /// Passes an event to the coordinator, which must request these effects.

@@ -276,7 +276,7 @@ impl Run {
     pub(crate) fn new(groups: usize, parts: Vec<Part>) -> Self {
         let mut out = Vec::new();
         let roles = parts.iter().map(|(_, role, _)| *role).collect();
-        let coordinator = bug::coordinator(Coordinator::start(roles, false, false, &mut out));
+        let coordinator = Coordinator::start(roles, false, false, &mut out);
         Self {
             groups: (1..=groups as u64).map(Group::new).collect(),
             parts,

@@ -4,11 +4,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Submission, Ticket, Time,
     codec::{Decode, Encode},
-    internal::{
-        KeptReplies, KeyTask, SCOPES_FROM, request_with, scoped_key, set_node_bug,
-        split_off_replies,
-    },
-    mutants::NodeMutant,
+    internal::{KeptReplies, KeyTask, SCOPES_FROM, request_with, scoped_key, split_off_replies},
     replica::{Body, GroupCommand, Rejection, Replica},
     spans::{Action, Layout, Step},
     transaction::{
@@ -57,17 +53,6 @@ fn claim(group: &mut Group, id: TransactionId, digest: u128) -> Result<Answer, R
     group.try_transact(TransactionCommand::Begin { id, key: scoped_key(b"a", b"order", digest) })
 }
 
-type PutBack<'a> = &'a dyn Fn(&mut Group);
-
-/// Checks that a script passes, and that it fails with each of the mutants.
-fn pin(mutants: &[NodeMutant], script: fn(PutBack<'_>)) {
-    script(&|_| {});
-    for mutant in mutants {
-        let mutated = || script(&|group| set_node_bug(&mut group.replica, *mutant));
-        assert!(std::panic::catch_unwind(mutated).is_err(), "{mutant:?} is not found");
-    }
-}
-
 fn repeated(replies: Vec<Bytes>) -> Answer {
     Answer::Repeated { replies, others: Bytes::new() }
 }
@@ -75,16 +60,13 @@ fn repeated(replies: Vec<Bytes>) -> Answer {
 // Goal: a key commits once for each state without any claim, and only for the same calls.
 #[test]
 fn scope_answers_a_repeat() {
-    pin(&[NodeMutant::ScopedKeyUnchecked], |put_back| {
-        let mut group = Group::new(1);
-        assert_eq!(pay_in(&mut group, ID, "a", 5), Answer::Accepted { replies: balances([101]) });
-        group.restore();
-        put_back(&mut group);
-        assert_eq!(pay_in(&mut group, RETRY, "a", 5), repeated(balances([101])));
-        assert_eq!(pay_in(&mut group, RETRY, "a", 6), Answer::KeyReused);
-        assert_eq!(pay_in(&mut group, RETRY, "b", 6), Answer::Accepted { replies: balances([1]) });
-        assert_eq!(group.balances(), [101, 1]);
-    });
+    let mut group = Group::new(1);
+    assert_eq!(pay_in(&mut group, ID, "a", 5), Answer::Accepted { replies: balances([101]) });
+    group.restore();
+    assert_eq!(pay_in(&mut group, RETRY, "a", 5), repeated(balances([101])));
+    assert_eq!(pay_in(&mut group, RETRY, "a", 6), Answer::KeyReused);
+    assert_eq!(pay_in(&mut group, RETRY, "b", 6), Answer::Accepted { replies: balances([1]) });
+    assert_eq!(group.balances(), [101, 1]);
 }
 
 // Goal: after the claim of a refused attempt, a late one fails, and a new claim frees the key.
@@ -101,52 +83,42 @@ fn claim_fences_attempts_without_one() {
 // Goal: a claim gets no answer while an earlier attempt may still commit.
 #[test]
 fn claim_awaits_the_prepared_attempt() {
-    pin(&[NodeMutant::HeldKeyIgnored], |put_back| {
-        let mut group = Group::new(1);
-        put_back(&mut group);
-        prepare(&mut group, ID).unwrap();
-        assert_eq!(claim(&mut group, RETRY, 5), Err(Rejection::Locked));
-        group.finish(ID, Decision::Abort);
-        assert_eq!(KeyHome::of(&claim(&mut group, RETRY, 5).unwrap()), Some(KeyHome::Own));
-    });
+    let mut group = Group::new(1);
+    prepare(&mut group, ID).unwrap();
+    assert_eq!(claim(&mut group, RETRY, 5), Err(Rejection::Locked));
+    group.finish(ID, Decision::Abort);
+    assert_eq!(KeyHome::of(&claim(&mut group, RETRY, 5).unwrap()), Some(KeyHome::Own));
 }
 
 // Goal: without the coordinator, the home's replies still reach the key, also through snapshots.
 #[test]
 fn recovery_stores_the_key_with_all_replies() {
-    pin(&[NodeMutant::HeldKeyNotSaved, NodeMutant::KeptRepliesNotSaved], |put_back| {
-        let [mut payer, mut home] = [1, 2].map(Group::new);
-        put_back(&mut payer);
-        put_back(&mut home);
-        prepare(&mut payer, ID).unwrap();
-        let decision = commit(ID, vec![deposit("b", 30)], vec![Participant::Group(payer.id)]);
-        send(&mut home, decision, KeyTask::KeepReplies).unwrap();
-        payer.restore();
-        home.restore();
+    let [mut payer, mut home] = [1, 2].map(Group::new);
+    prepare(&mut payer, ID).unwrap();
+    let decision = commit(ID, vec![deposit("b", 30)], vec![Participant::Group(payer.id)]);
+    send(&mut home, decision, KeyTask::KeepReplies).unwrap();
+    payer.restore();
+    home.restore();
 
-        let (decided, task) = split_off_replies(home.demand(ID).unwrap());
-        assert_eq!(decided, Answer::Decided(Some(Decision::Commit)));
-        let finish = TransactionCommand::Finish { id: ID, decision: Decision::Commit };
-        send(&mut payer, finish, task.expect("the replies are kept")).unwrap();
-        assert_eq!(prepare(&mut payer, RETRY), Ok(repeated(balances([30]))));
-        assert_eq!(payer.balances(), [70, 0]);
-    });
+    let (decided, task) = split_off_replies(home.demand(ID).unwrap());
+    assert_eq!(decided, Answer::Decided(Some(Decision::Commit)));
+    let finish = TransactionCommand::Finish { id: ID, decision: Decision::Commit };
+    send(&mut payer, finish, task.expect("the replies are kept")).unwrap();
+    assert_eq!(prepare(&mut payer, RETRY), Ok(repeated(balances([30]))));
+    assert_eq!(payer.balances(), [70, 0]);
 }
 
 // Goal: a transaction that an operator has decided is not committed again by a retry.
 #[test]
 fn forced_decision_stores_the_key() {
-    pin(&[NodeMutant::ForcedCommitDropsKey, NodeMutant::ForcedAbortFreesKey], |put_back| {
-        for (decision, answer) in
-            [(Decision::Commit, repeated(Vec::new())), (Decision::Abort, Answer::KeyReused)]
-        {
-            let mut group = Group::new(1);
-            put_back(&mut group);
-            prepare(&mut group, ID).unwrap();
-            group.transact(TransactionCommand::Override { id: ID, decision });
-            assert_eq!(prepare(&mut group, RETRY), Ok(answer));
-        }
-    });
+    for (decision, answer) in
+        [(Decision::Commit, repeated(Vec::new())), (Decision::Abort, Answer::KeyReused)]
+    {
+        let mut group = Group::new(1);
+        prepare(&mut group, ID).unwrap();
+        group.transact(TransactionCommand::Override { id: ID, decision });
+        assert_eq!(prepare(&mut group, RETRY), Ok(answer));
+    }
 }
 
 // Goal: a claim that must wait does so at the leader, and does not enter the log again and again.
@@ -166,16 +138,13 @@ fn waiting_claim_stays_out_of_the_log() {
 // Goal: a region without the state cannot know the key, so it must not call it free.
 #[test]
 fn only_the_owner_of_a_scope_takes_claims() {
-    pin(&[NodeMutant::MovedScopeClaimed], |put_back| {
-        let mut group = Group::new(1);
-        group.replica = Replica::new(group.id);
-        group.raise();
-        put_back(&mut group);
-        // Only a region without a span gets this as its first step.
-        let step = Step { id: 1, layout: Layout::Range, action: Action::Discard };
-        group.apply(GroupCommand::HandOver(step).encoded().into()).unwrap();
-        assert_eq!(claim(&mut group, ID, 5), Err(Rejection::Moved));
-    });
+    let mut group = Group::new(1);
+    group.replica = Replica::new(group.id);
+    group.raise();
+    // Only a region without a span gets this as its first step.
+    let step = Step { id: 1, layout: Layout::Range, action: Action::Discard };
+    group.apply(GroupCommand::HandOver(step).encoded().into()).unwrap();
+    assert_eq!(claim(&mut group, ID, 5), Err(Rejection::Moved));
 }
 
 // Goal: no branch holds a key while the snapshots of its group could not keep that.

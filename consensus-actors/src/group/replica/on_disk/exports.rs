@@ -12,10 +12,7 @@ use consensus_core::{
 };
 
 use super::REVIEW_EVERY;
-#[cfg(test)]
-use super::wrong;
 use crate::{
-    base::known_bugs::{KnownBug, mutant},
     group::replica::ReplicaHost,
     storage::snapshots::{RemoveUpTo, Save},
 };
@@ -113,13 +110,12 @@ impl ReplicaHost {
         let is_export_due = disk.exports.is_awaited && now >= disk.exports.not_before;
         let is_unused = !disk.exports.is_in_use(now) && !disk.owes_snapshot;
         // No further export is tried, so none could succeed and end the report of a failure.
-        if is_unused && !disk.exports.is_awaited && !KnownBug::UnneededExportReported.is_back() {
+        if is_unused && !disk.exports.is_awaited {
             self.context.group_status.forget_failed_write();
         }
         if is_unused && disk.newest_snapshot.is_some() {
             // A later snapshot comes from a peer, and is yet to be imported.
             self.remove_snapshots(disk.checkpoint_index());
-            mutant! { wrong::removes_later_snapshots(self) }
         }
         // After a failure, an idle Raft leader would not order another snapshot by itself.
         if is_export_due || self.snapshots.has_waiters() {

@@ -10,7 +10,6 @@ use consensus_core::{
 
 use super::{Checkpoint, REVIEW_EVERY};
 use crate::{
-    base::known_bugs::KnownBug,
     group::replica::ReplicaHost,
     storage::{
         rows::{Changes, Commit, LoadError, Loaded, Rewritten, RowError, RowView},
@@ -65,9 +64,7 @@ impl Jobs {
         self.waiting.retain(|job| matches!(job, FileJob::SetAside));
         self.retry_at = None;
         self.last_error = None;
-        if !KnownBug::LateJobCounts.is_back() {
-            self.generation += 1;
-        }
+        self.generation += 1;
     }
 }
 
@@ -87,8 +84,7 @@ impl ReplicaHost {
     fn start_next_job(&mut self) {
         let me = self.me();
         let began = self.now();
-        let knows_chained_rows =
-            self.knows_chained_rows() || KnownBug::ChainedBeforeRaise.is_back();
+        let knows_chained_rows = self.knows_chained_rows();
         let Some(disk) = &mut self.on_disk else { return };
         if disk.jobs.is_running || disk.jobs.retry_at.is_some() {
             return;

@@ -38,10 +38,7 @@ use self::{
 use super::{ReplicaHandle, ReplicaHost, snapshots::ENTRY_BYTES};
 use crate::{
     answers::StorageReport,
-    base::{
-        known_bugs::{KnownBug, mutant},
-        sync::lock,
-    },
+    base::{known_bugs::mutant, sync::lock},
     group::{activity::Activity, status::HANGS},
     storage::{
         rows::{
@@ -261,9 +258,7 @@ impl ReplicaHost {
         let allowance = disk.tail.allowance().min(self.context.surroundings.limits.tail_bytes);
         let bytes = allowance.min(disk.tail.bytes() + log_bytes);
         disk.tail.set(bytes);
-        if !KnownBug::TailOfRegionInMemory.is_back() {
-            self.context.protocol.set_tail(Tail { entries: bytes as u64 / ENTRY_BYTES, bytes });
-        }
+        self.context.protocol.set_tail(Tail { entries: bytes as u64 / ENTRY_BYTES, bytes });
     }
 
     /// Frees memory if the replica has more than its share.
@@ -304,8 +299,7 @@ impl ReplicaHost {
         let is_waiting = lacks_memory && is_committing;
         disk.waiting_since = is_waiting.then(|| disk.waiting_since.unwrap_or(now));
         let wait_max = self.server.config().timeouts.retry_after * COMMIT_WAIT_TIMEOUTS;
-        let is_hanging = disk.waiting_since.is_some_and(|since| now >= since + wait_max)
-            && !KnownBug::HangUnnoticed.is_back();
+        let is_hanging = disk.waiting_since.is_some_and(|since| now >= since + wait_max);
         self.context.group_status.has_hanging_commit.store(is_hanging, Relaxed);
         let problem = disk.jobs.problem().or_else(|| is_hanging.then(|| HANGS.to_owned()));
         self.server.set_waiting_for_disk(is_waiting, problem);
@@ -432,8 +426,7 @@ impl ReplicaHost {
         };
         // If the update went on before that is over, no replica might be able to answer lookups.
         let is_reindexing = !report.building_indexes.is_empty()
-            && (self.replica().has_unconverted_states() || self.replica().is_replacing_index())
-            && !KnownBug::ReadyBeforeReindexing.is_back();
+            && (self.replica().has_unconverted_states() || self.replica().is_replacing_index());
         let status = &self.context.group_status;
         *lock(&status.storage) = Some(report);
         status

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::turns::Turns;
 use crate::{
-    base::{clock::NodeClock, known_bugs::KnownBug},
+    base::clock::NodeClock,
     group::{
         calls::open_calls::OpenCalls,
         replica::{Mail, ProtocolHandle, ReplicaHost},
@@ -49,9 +49,7 @@ impl Watchdog {
             open_calls: Arc::clone(host.open_calls.insert(Arc::default())),
         };
         let election_timeout = host.server.config().timeouts.retry_after;
-        if !KnownBug::HangUnnoticed.is_back() {
-            host.context.spawn(move || watchdog.run(turns, election_timeout));
-        }
+        host.context.spawn(move || watchdog.run(turns, election_timeout));
     }
 
     async fn run(self, turns: Weak<Turns>, election_timeout: Duration) {

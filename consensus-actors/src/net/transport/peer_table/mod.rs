@@ -23,7 +23,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use super::peer_rejection::{Cause, PeerRejection};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     config::{constants::directory_id, protocols::Protocol},
 };
 
@@ -468,7 +468,7 @@ impl PeerTable {
     /// directory. Until then it knows the members of only some groups. A peer that these groups
     /// have removed may be the only one that can add this node to the others.
     pub(crate) fn set_awaits_directory(&self) {
-        lock(&self.0.inner).awaits_directory = !KnownBug::NewNodeRefusesTooEarly.is_back();
+        lock(&self.0.inner).awaits_directory = true;
     }
 
     /// Records that the cluster has keys.

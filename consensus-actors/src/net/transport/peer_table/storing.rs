@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use super::{Peer, PeerTable};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     net::transport::peer_rejection::{Cause, PeerRejection},
 };
 
@@ -154,8 +154,7 @@ impl PeerTable {
         let incarnation = incarnation_in(&lock(&self.0.inner).peers);
         let storing = &self.0.storing;
         loop {
-            let is_stored = incarnation_in(&lock(&storing.stored).peers) == incarnation;
-            if is_stored || KnownBug::IncarnationNotAwaited.is_back() {
+            if incarnation_in(&lock(&storing.stored).peers) == incarnation {
                 return Ok(());
             }
             self.flush().await;

@@ -129,13 +129,6 @@ fn new_node_awaits_the_directory_before_it_refuses_a_member() {
     assert_eq!(refused.cause, Cause::Removed);
 }
 
-#[test]
-#[should_panic(expected = "the directory may still need the old node")]
-fn new_node_would_refuse_a_member_of_the_directory() {
-    KnownBug::put_back(Some(KnownBug::NewNodeRefusesTooEarly));
-    new_node_awaits_the_directory_before_it_refuses_a_member();
-}
-
 // Goal: an unknown node is refused and remembered as waiting, until it is a member. Reports about
 // other nodes add missing information, and overwrite nothing.
 #[test]
@@ -216,13 +209,6 @@ fn abandoned_disk_is_neither_awaited_nor_written() {
     peer_table.close();
     assert!(is_released());
     assert!(lock(&store.0).is_empty(), "the table was written");
-}
-
-#[test]
-#[should_panic(expected = "a restart would forget the incarnation")]
-fn hasty_first_contact_is_found() {
-    KnownBug::put_back(Some(KnownBug::IncarnationNotAwaited));
-    first_contact_waits_for_the_store();
 }
 
 // Goal: a node reports that it is excluded only once that would survive a crash. While the disk

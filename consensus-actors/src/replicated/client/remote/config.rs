@@ -14,7 +14,6 @@ use crate::{
     base::{
         clock::NodeClock,
         error::{Code, Error},
-        known_bugs::KnownBug,
         runtime,
     },
     group::calls::{
@@ -61,7 +60,6 @@ pub(super) fn limit_to_key_lifetime(
 ) -> PendingCall {
     if let Some(lifetime) = key_lifetime
         && matches!(call.ask, Ask::Keyed { .. })
-        && !KnownBug::CallOutlivesKey.is_back()
     {
         call.deadline = Some(call.deadline.unwrap_or(DEFAULT_DEADLINE).min(lifetime));
     }

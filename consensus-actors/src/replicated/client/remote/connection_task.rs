@@ -25,7 +25,7 @@ use super::{
     node_calls::NodeCalls,
 };
 use crate::{
-    base::{error::Result, known_bugs::KnownBug},
+    base::error::Result,
     group::calls::{
         call::{Answer, lacks_leader},
         call_gate::{CallGate, ending_of},
@@ -160,7 +160,7 @@ impl ConnectionTask {
 
     fn tick(&mut self) {
         let now = self.now();
-        if self.connection.is_silent() && !KnownBug::SilentNodeGetsRepeats.is_back() {
+        if self.connection.is_silent() {
             // The answers wait on the link or the node is busy, and copies would make both worse.
             expire_calls(&mut self.client, now, &mut self.effects);
         } else {

@@ -15,7 +15,7 @@ use super::{
     checksum_tree::{ChecksumTree, NO_NODE, page_offset},
 };
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     storage::rows::header::{Owner, read_at},
     surroundings::disk::File,
 };
@@ -107,7 +107,7 @@ impl Pages for ChainedPages {
     fn sync(&self) -> Result<(), RowError> {
         let header = lock(&self.header);
         let has_new_pages = lock(&self.tree).flush()?;
-        if has_new_pages && !KnownBug::HeaderBeforeChecksums.is_back() {
+        if has_new_pages {
             self.file.sync().map_err(unwritable)?;
         }
         let root = lock(&self.tree).root();

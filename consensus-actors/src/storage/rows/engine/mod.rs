@@ -25,7 +25,7 @@ use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, Writ
 pub(super) use self::cache::Cache;
 use self::{chained_pages::ChainedPages, database::OpenDatabase, flat_pages::FlatPages};
 use super::{Changes, Commit, Format, LayerRange, Owner, RowError};
-use crate::{base::known_bugs::KnownBug, surroundings::disk::File};
+use crate::surroundings::disk::File;
 
 /// Both tables have this type. Only the spilled changes have the value `None`, for a deleted row.
 type Definition = TableDefinition<'static, &'static [u8], Option<&'static [u8]>>;
@@ -178,7 +178,7 @@ impl RowFile {
             // This also syncs the pages before the header that refers to them. So a crash cannot
             // separate a page in use from its checksum.
             transaction.set_quick_repair(true);
-            if !self.has_spilled && !KnownBug::SpillSurvivesRestart.is_back() {
+            if !self.has_spilled {
                 transaction.delete_table(SPILLED)?;
             }
             let growth = change(&transaction)?;
@@ -257,9 +257,7 @@ impl RowView {
 
     /// Leaves out the spilled changes.
     pub(super) fn of_checkpoint(mut self) -> Self {
-        if !KnownBug::ExportIncludesSpill.is_back() {
-            self.tables.drain(..self.tables.len() - 1);
-        }
+        self.tables.drain(..self.tables.len() - 1);
         self
     }
 

@@ -8,6 +8,7 @@ use super::{
     checked_pages::{PAGE_BYTES, Pages},
     *,
 };
+use crate::base::known_bugs::KnownBug;
 use crate::{
     base::sync::lock,
     storage::rows::{DirectoryId, rewrite::Rewrite},
@@ -256,13 +257,6 @@ fn crash_would_damage_overwritten_checksums() {
     commit_is_atomic_and_durable();
 }
 
-#[test]
-#[should_panic(expected = "Damaged")]
-fn crash_would_keep_a_header_without_its_checksums() {
-    KnownBug::put_back(Some(KnownBug::HeaderBeforeChecksums));
-    crash_in_a_sync_keeps_a_whole_tree();
-}
-
 // Goal: the earlier pages can be verified after a crash in a sync, which may lose any sectors.
 #[test]
 fn crash_in_a_sync_keeps_a_whole_tree() {
@@ -461,13 +455,10 @@ fn pages_are_written_once() {
 // Goal: a rewrite does not end with a part of the rows if the old file is damaged.
 #[test]
 fn rewrite_notices_damage() {
-    for bug in [None, Some(KnownBug::RewriteIgnoresDamage)] {
-        KnownBug::put_back(bug);
-        let (file, mut rows, _) = filled(&mut Random::new(0, 0), Format::Flat);
-        let view = rows.view().unwrap();
-        lock(&file.0).written.fill(0);
-        let target = RowFile::create(FaultyFile::with(Vec::new()), owner(), Format::Chained);
-        let copied = Rewrite::begin(target.unwrap()).copy(view, usize::MAX);
-        assert_eq!(copied.is_ok(), bug.is_some());
-    }
+    let (file, mut rows, _) = filled(&mut Random::new(0, 0), Format::Flat);
+    let view = rows.view().unwrap();
+    lock(&file.0).written.fill(0);
+    let target = RowFile::create(FaultyFile::with(Vec::new()), owner(), Format::Chained);
+    let copied = Rewrite::begin(target.unwrap()).copy(view, usize::MAX);
+    assert!(copied.is_err());
 }

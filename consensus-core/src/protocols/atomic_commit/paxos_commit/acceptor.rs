@@ -273,7 +273,7 @@ impl Acceptor {
 
     /// Sends an answer once the state that it reports is durable (PXC-P06).
     fn answer(&self, leader: NodeId, message: Message, out: &mut Effects<Role>) {
-        let after = self.records.awaited(self.config.has_bug(Mutant::AnswerNotDurable));
+        let after = self.records.awaited();
         out.push(Effect::Send { to: Address { node: leader, seat: LEADER }, message, after });
     }
 

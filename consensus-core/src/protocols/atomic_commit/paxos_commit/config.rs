@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::mutant::Mutant;
-#[cfg(feature = "mutants")]
-use super::wrong;
 use crate::{
-    base::bug_switch::{Bugs, mutant},
+    base::bug_switch::Bugs,
     contract::membership::voters::{Members, NodeId},
     protocols::atomic_commit::timing::{ConfigError, Timing},
 };
@@ -65,13 +63,9 @@ impl Config {
         self.bugs.has(mutant)
     }
 
-    /// Returns whether so many acceptors are a majority. `off_by_one` is the bug that accepts one
-    /// acceptor less.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(super) fn is_majority(&self, acceptors: usize, off_by_one: Mutant) -> bool {
-        let needed = self.acceptors.majority();
-        mutant! { let needed = wrong::one_less(self, off_by_one, needed) }
-        acceptors >= needed
+    /// Returns whether so many acceptors are a majority.
+    pub(super) fn is_majority(&self, acceptors: usize) -> bool {
+        acceptors >= self.acceptors.majority()
     }
 }
 

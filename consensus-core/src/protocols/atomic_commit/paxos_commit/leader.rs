@@ -6,13 +6,9 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{
-    ACCEPTOR, Accepted, Config, Message, PARTICIPANT, Record, Role, Votes, mutant::Mutant, votes,
-};
+use super::{ACCEPTOR, Accepted, Config, Message, PARTICIPANT, Record, Role, Votes, votes};
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -248,7 +244,7 @@ impl Leader {
             return;
         }
         promises.insert(from, accepted);
-        if !self.config.is_majority(promises.len(), Mutant::MinorityPromises) {
+        if !self.config.is_majority(promises.len()) {
             return;
         }
         let Some(transaction) = &self.transaction else { return };
@@ -265,16 +261,14 @@ impl Leader {
         let Some(transaction) = &self.transaction else { return };
         let decision = match &mut self.phase {
             Phase::Collecting { reports } if report.ballot.is_none() => {
-                mutant! { let from = wrong::counted_for(&self.config, from, reports.keys()) }
                 reports.insert(from, report.votes);
                 votes::decision_of_ballot_0(&self.config, transaction, reports)
             }
             Phase::Proposing { ballot, votes: proposed, accepted }
                 if report.ballot == Some(*ballot) =>
             {
-                mutant! { let from = wrong::counted_for(&self.config, from, accepted.iter()) }
                 accepted.insert(from);
-                let is_chosen = self.config.is_majority(accepted.len(), Mutant::MinorityDecides);
+                let is_chosen = self.config.is_majority(accepted.len());
                 let commits = proposed.values().all(|vote| *vote == Vote::Prepared);
                 is_chosen.then_some(if commits { Decision::Commit } else { Decision::Abort })
             }
@@ -328,7 +322,7 @@ impl Leader {
         let Phase::Informing { decision, informed } = &self.phase else { return };
         let Some(transaction) = &self.transaction else { return };
         let are_informed = transaction.participants().voters().all(|node| informed.contains(&node));
-        if are_informed || self.config.has_bug(Mutant::ForgottenEarly) {
+        if are_informed {
             let decision = *decision;
             self.phase = Phase::Done { decision };
             self.timer.stop();
@@ -384,7 +378,7 @@ impl Leader {
     ) {
         // The round of a ballot is durable before the ballot is sent, so that no restart uses it
         // again (PAX-P06).
-        let after = self.records.awaited(self.config.has_bug(Mutant::RoundNotDurable));
+        let after = self.records.awaited();
         for node in nodes {
             let to = Address { node, seat };
             let message = message.clone();

@@ -39,8 +39,6 @@ mod participant;
 mod record;
 mod votes;
 mod wire;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::{
     hash::{Hash, Hasher},

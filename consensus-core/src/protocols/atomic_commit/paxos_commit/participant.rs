@@ -3,11 +3,9 @@
 
 use std::hash::{Hash, Hasher};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{ACCEPTOR, Config, LEADER, Message, Record, Role, mutant::Mutant};
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -95,7 +93,6 @@ impl Participant {
         for (token, record) in found {
             match (record, &state) {
                 (Record::Voted { transaction, vote }, State::Working) => {
-                    mutant! { let vote = wrong::vote_forgotten_on_restart(&config, vote) }
                     state = State::Voted { transaction, vote };
                 }
                 (Record::Decided(decision), State::Working | State::Voted { .. }) => {
@@ -169,7 +166,7 @@ impl Participant {
     /// Sends the vote to the acceptors: phase 2a of ballot 0.
     fn send_vote(&self, out: &mut Effects<Role>) {
         let State::Voted { transaction, vote } = &self.state else { return };
-        let after = self.records.awaited(self.config.has_bug(Mutant::VoteNotDurable));
+        let after = self.records.awaited().filter(|_| !self.config.has_bug(Mutant::VoteNotDurable));
         for node in self.config.acceptors().voters() {
             let message = Message::Vote { transaction: transaction.clone(), vote: *vote };
             out.push(Effect::Send { to: Address { node, seat: ACCEPTOR }, message, after });
@@ -188,7 +185,7 @@ impl Participant {
         }
 
         // After this message the other roles may forget the transaction.
-        let after = self.records.awaited(self.config.has_bug(Mutant::AckNotDurable));
+        let after = self.records.awaited();
         out.push(Effect::Send {
             to: Address { node: from, seat: LEADER },
             message: Message::Ack,

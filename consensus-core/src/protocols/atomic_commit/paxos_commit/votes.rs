@@ -1,10 +1,8 @@
 //! The rules by which a leader counts and selects votes.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{Accepted, Config, Votes, mutant::Mutant};
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap},
+    base::sorted::SortedMap,
     contract::membership::voters::NodeId,
     protocols::atomic_commit::{Decision, Transaction, Vote},
 };
@@ -18,7 +16,7 @@ pub(super) fn decision_of_ballot_0(
 ) -> Option<Decision> {
     let is_chosen = |participant: NodeId, vote: Vote| {
         let accepted = reports.values().filter(|votes| votes.get(&participant) == Some(&vote));
-        config.is_majority(accepted.count(), Mutant::MinorityDecides)
+        config.is_majority(accepted.count())
     };
     let participants = || transaction.participants().voters();
     if participants().any(|node| is_chosen(node, Vote::Aborted)) {
@@ -37,7 +35,6 @@ pub(super) fn to_propose(config: &Config, participant: NodeId, accepted: &[&Acce
     let votes = accepted
         .iter()
         .filter_map(|report| Some((report.ballot, *report.votes.get(&participant)?)));
-    mutant! { if let Some(vote) = wrong::to_propose(config, votes.clone()) { return vote } }
     match votes.max_by_key(|(ballot, _)| *ballot) {
         Some((_, vote)) if !config.has_bug(Mutant::AcceptedIgnored) => vote,
         Some(_) | None => Vote::Aborted,

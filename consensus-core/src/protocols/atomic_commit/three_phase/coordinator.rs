@@ -5,11 +5,9 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{Config, Message, PARTICIPANT, Record, Role, State, Termination, mutant::Mutant};
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
         membership::voters::{Members, NodeId},
@@ -179,7 +177,7 @@ impl Coordinator {
             Vote::Aborted => self.decide(Decision::Abort, out),
             Vote::Prepared => {
                 prepared.insert(from);
-                if are_all_prepared(&self.config, transaction.participants(), prepared) {
+                if are_all_prepared(transaction.participants(), prepared) {
                     self.attempt(now, None, Decision::Commit, out);
                 }
             }
@@ -215,7 +213,6 @@ impl Coordinator {
         }
         states.insert(from, state);
         let needed = transaction.participants().majority();
-        mutant! { let needed = wrong::minority_elects(&self.config, needed) }
         if states.len() >= needed {
             let decision = possible_decision(&self.config, states.values());
             self.attempt(now, epoch, decision, out);
@@ -241,13 +238,11 @@ impl Coordinator {
             return;
         }
         let participants = transaction.participants();
-        mutant! { wrong::repeated_ack_counts(&self.config, participants, from, acknowledged) }
         acknowledged.insert(from);
         let needed = match self.config.termination() {
             Termination::Quorum => participants.majority(),
             Termination::TextbookUnsafe => participants.voters().len(),
         };
-        mutant! { let needed = wrong::minority_decides(&self.config, needed) }
         if acknowledged.len() >= needed {
             let decision = *decision;
             self.decide(decision, out);
@@ -374,7 +369,7 @@ impl Coordinator {
     ) {
         // The round of an epoch is durable before the epoch is sent, so that no restart uses it
         // again (3PC-P05).
-        let after = self.records.awaited(self.config.has_bug(Mutant::RoundNotDurable));
+        let after = self.records.awaited();
         for node in nodes {
             let to = Address { node, seat: PARTICIPANT };
             let message = message.clone();
@@ -390,15 +385,12 @@ impl Coordinator {
 /// have voted.
 fn possible_decision<'a>(config: &Config, states: impl Iterator<Item = &'a State>) -> Decision {
     let attempts = states.filter_map(|state| state.attempt());
-    mutant! { let attempts = wrong::earliest_attempt_counts(config, attempts) }
     match attempts.max_by_key(|(epoch, _)| *epoch) {
         Some((_, decision)) if !config.has_bug(Mutant::AttemptsIgnored) => decision,
         Some(_) | None => Decision::Abort,
     }
 }
 
-#[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-fn are_all_prepared(config: &Config, participants: &Members, prepared: &BTreeSet<NodeId>) -> bool {
-    mutant! { if wrong::majority_of_votes_commits(config, participants, prepared) { return true } }
+fn are_all_prepared(participants: &Members, prepared: &BTreeSet<NodeId>) -> bool {
     participants.voters().all(|node| prepared.contains(&node))
 }

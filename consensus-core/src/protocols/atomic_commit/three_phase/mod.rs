@@ -46,8 +46,6 @@ mod participant;
 mod record;
 mod state;
 mod wire;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::{
     hash::{Hash, Hasher},

@@ -295,7 +295,8 @@ impl Participant {
 
     /// Sends a message to a coordinator once the state on which it depends is durable (TPC-P03).
     fn send(&self, coordinator: NodeId, message: Message, out: &mut Effects<Role>) {
-        let after = self.records.awaited(self.config.has_bug(Mutant::AnswerNotDurable));
+        let after =
+            self.records.awaited().filter(|_| !self.config.has_bug(Mutant::AnswerNotDurable));
         let to = Address { node: coordinator, seat: COORDINATOR };
         out.push(Effect::Send { to, message, after });
     }

@@ -6,7 +6,7 @@
 
 use crate::{
     base::time::Time,
-    protocols::multi_paxos::{ballot::Ballot, config::Config, mutant::Mutant},
+    protocols::multi_paxos::{ballot::Ballot, config::Config},
 };
 
 /// The leader from which an acceptor has received a message last, and when.
@@ -19,9 +19,8 @@ impl LeaderStickiness {
     /// Starts after a restart. What the previous run promised to which leader is unknown, except
     /// for the last ballot. So the acceptor assumes that it has just received a message from that
     /// ballot's leader (MPX-P06).
-    pub(super) fn begin(config: &Config, promised: Option<Ballot>, now: Time) -> Self {
-        let leader = promised.filter(|_| !config.has_bug(Mutant::LoyaltyForgottenOnRestart));
-        Self { heard: leader.map(|ballot| (ballot, now)) }
+    pub(super) fn begin(promised: Option<Ballot>, now: Time) -> Self {
+        Self { heard: promised.map(|ballot| (ballot, now)) }
     }
 
     /// Notes a message from the leader of a ballot.
@@ -40,8 +39,7 @@ impl LeaderStickiness {
         now: Time,
     ) -> bool {
         let Some((heard, at)) = self.heard else { return false };
-        let any = config.has_bug(Mutant::TransferOfEarlierLeader);
-        let is_ordered = transfer.is_some_and(|told| told >= heard || any);
+        let is_ordered = transfer.is_some_and(|told| told >= heard);
         heard.node != ballot.node && !is_ordered && now < at + config.election_timeout()
     }
 }

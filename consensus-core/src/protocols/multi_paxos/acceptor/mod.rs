@@ -2,8 +2,6 @@
 
 mod leader_stickiness;
 mod retained_records;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use self::{leader_stickiness::LeaderStickiness, retained_records::RetainedRecords};
 use super::{
@@ -18,7 +16,7 @@ use super::{
     votes::Votes,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::RecoverError,
         log::Index,
@@ -62,7 +60,7 @@ impl Acceptor {
         for (token, record) in records {
             acceptor.replay(token, record)?;
         }
-        acceptor.stickiness = LeaderStickiness::begin(&acceptor.config, acceptor.promised, now);
+        acceptor.stickiness = LeaderStickiness::begin(acceptor.promised, now);
         Ok(acceptor)
     }
 
@@ -78,9 +76,7 @@ impl Acceptor {
         if promised < self.promised {
             return contradiction("an acceptor promised an earlier ballot than before");
         }
-        if !self.config.has_bug(Mutant::PromiseNotBroughtBack) {
-            self.promised = promised;
-        }
+        self.promised = promised;
         match record {
             Record::Accepted { ballot, first, values, chosen } => {
                 let last = last_of(first, &values);
@@ -189,18 +185,14 @@ impl Acceptor {
         first: Index,
         out: &mut Effects<Role>,
     ) {
-        if let Some(promised) = self.promised.filter(|promised| *promised > ballot)
-            && !self.config.has_bug(Mutant::PromiseGoesBack)
-        {
+        if let Some(promised) = self.promised.filter(|promised| *promised > ballot) {
             self.refuse(ballot, promised, out);
             if promised.era > ballot.era {
                 self.report_ended_era(ballot, first, out);
             }
             return;
         }
-        if self.stickiness.refuses(&self.config, ballot, transfer, now)
-            && !self.config.has_bug(Mutant::PrepareBreaksLoyalty)
-        {
+        if self.stickiness.refuses(&self.config, ballot, transfer, now) {
             return;
         }
         // A repeated Prepare is answered again, since the first answer may be lost.
@@ -225,10 +217,8 @@ impl Acceptor {
         let (votes, upto) = self.votes.page(first, self.config.accept_bytes_max());
         let last = self.votes.last();
         let upto = upto.max(base);
-        mutant! { let base = wrong::forgotten_not_said(&self.config, base) }
         let message = Message::Promise { ballot, first, votes, upto, last, base };
-        let skips_durability = self.config.has_bug(Mutant::PromiseNotDurable);
-        self.answer(self.proposer_of(ballot), message, skips_durability, out);
+        self.answer(self.proposer_of(ballot), message, false, out);
     }
 
     /// Reports the accepted values of an era that is over, to a proposer that does not know so yet.
@@ -274,7 +264,6 @@ impl Acceptor {
         // Repeated values are acknowledged again. Discarded slots are chosen, and need not be
         // stored.
         let is_repeated = self.votes.has(ballot, first, last);
-        mutant! { let is_repeated = wrong::repeated_in_any_ballot(self, first, last, is_repeated) }
         if !is_repeated {
             self.store_votes(ballot, first, &values, chosen, out);
         } else if self.promised < Some(ballot) {
@@ -300,7 +289,7 @@ impl Acceptor {
     ) {
         let record = Record::Accepted { ballot, first, values: Values::clone(values), chosen };
         let token = self.persist(record, out);
-        if self.promised != Some(ballot) && !self.config.has_bug(Mutant::AcceptLeavesPromise) {
+        if self.promised != Some(ballot) {
             self.promised = Some(ballot);
             self.retained.promise(token);
         }
@@ -318,13 +307,11 @@ impl Acceptor {
         chosen: Index,
         out: &mut Effects<Role>,
     ) {
-        if let Some(promised) = self.promised.filter(|promised| *promised > ballot)
-            && !self.config.has_bug(Mutant::PromiseIgnoredByHeartbeat)
-        {
+        if let Some(promised) = self.promised.filter(|promised| *promised > ballot) {
             return self.refuse(ballot, promised, out);
         }
         self.stickiness.note_leader(ballot, now);
-        if self.promised < Some(ballot) && !self.config.has_bug(Mutant::HeartbeatLeavesPromise) {
+        if self.promised < Some(ballot) {
             self.promise(ballot, out);
         }
         self.note_chosen(ballot, chosen);
@@ -374,10 +361,8 @@ impl Acceptor {
         let latest = self.chosen.highest();
         self.chosen.forget(upto.min(latest.previous()));
         let chosen = self.chosen.iter().collect();
-        let promised = self.promised.filter(|_| !self.config.has_bug(Mutant::PromiseForgotten));
-        let token = self.persist(Record::Forgotten { upto, promised, chosen }, out);
+        let token = self.persist(Record::Forgotten { upto, promised: self.promised, chosen }, out);
         self.retained.forget(token, upto);
-        mutant! { wrong::compacts_before_durable(self, token, out) }
     }
 
     /// Releases the records that are no longer needed once those up to `upto` are durable.

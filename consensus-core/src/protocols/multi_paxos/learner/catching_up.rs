@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Learner;
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, patience::Patience, time::Time},
+    base::{patience::Patience, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -68,9 +68,6 @@ impl Learner {
 
     /// Returns how much longer than usual an answer may take, because the link is slow.
     pub(super) fn extra_wait(&self) -> Duration {
-        if self.config.node_bugs.has(NodeMutant::LearnerImpatient) {
-            return Duration::ZERO;
-        }
         self.catch_up.patience.extra(self.config.heartbeat())
     }
 

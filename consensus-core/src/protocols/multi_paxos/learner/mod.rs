@@ -20,7 +20,6 @@ use super::{
     chosen_watermarks::ChosenWatermarks,
     config::Config,
     message::{Message, Value},
-    mutant::Mutant,
     record::Record,
     values::Values,
     votes::Votes,
@@ -97,11 +96,7 @@ impl Learner {
         }
         let chosen = snapshots.covered();
         let first = (Index::ZERO, config.membership().clone());
-        let forgets = config.has_bug(Mutant::ConfigurationForgotten);
-        let (era, membership) = match snapshots.configuration() {
-            Some(stored) if !forgets => stored,
-            Some(_) | None => first,
-        };
+        let (era, membership) = snapshots.configuration().unwrap_or(first);
         let mut slots = Votes::default();
         slots.forget(chosen);
         Ok(Self {

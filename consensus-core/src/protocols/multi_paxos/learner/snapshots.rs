@@ -6,17 +6,15 @@
 //! reports the snapshot again, and the remaining steps follow.
 
 use super::Learner;
-#[cfg(feature = "mutants")]
-use super::wrong;
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
         process::{Effect, Effects, Token},
     },
     protocols::{
-        multi_paxos::{LEARNER, Message, MultiPaxos, Role, mutant::Mutant, record::Record},
+        multi_paxos::{LEARNER, Message, MultiPaxos, Role, record::Record},
         tail::{HasTail, Tail},
     },
     storage::snapshot::{Cut, Order, Saved, SnapshotId, SnapshotSchedule},
@@ -199,7 +197,7 @@ impl Learner {
         // A crash may have lost the acceptor's record. Membership changes wait for the acceptor.
         let is_recovered =
             self.snapshots.sendable.is_none() && index == self.snapshots.durable_index;
-        if is_recovered && !self.config.has_bug(Mutant::ForgetNotRepeated) {
+        if is_recovered {
             self.forget(index, out);
         }
         self.snapshots.sendable = Some(saved.clone());
@@ -210,9 +208,7 @@ impl Learner {
         if replaces {
             self.snapshots.lost = false;
             let era = self.era;
-            if !self.config.has_bug(Mutant::ConfigurationNotInSnapshot) {
-                (self.era, self.membership) = configuration_of(&saved.cut);
-            }
+            (self.era, self.membership) = configuration_of(&saved.cut);
             self.restart_after(index, out);
             self.snapshots.schedule.on_snapshot(index);
             self.catch_up.progress(index, now);
@@ -231,7 +227,6 @@ impl Learner {
         let token = self.persist(Record::Snapshot(saved.cut.clone()), out);
         self.snapshots.cut = Some(saved.cut.clone());
         self.snapshots.pending_record = Some((token, saved.cut.clone(), saved.id));
-        mutant! { wrong::forgets_before_snapshot_rests(self, saved.cut.index, out) }
     }
 
     /// Discards the slots that the snapshot covers, once its record is durable.

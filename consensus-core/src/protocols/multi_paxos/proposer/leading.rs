@@ -21,7 +21,7 @@ use crate::{
     },
     protocols::{
         leadership::{HeartbeatRounds, ReadRounds},
-        multi_paxos::{Ballot, Message, Role, Value, mutant::Mutant},
+        multi_paxos::{Ballot, Message, Role, Value},
     },
     state::replica::GroupCommand,
 };
@@ -208,8 +208,7 @@ impl Leading {
                 continue;
             }
             // The new configuration decides the slots that follow, in another ballot.
-            let ignores_it = state.config.has_bug(Mutant::ProposesBehindConfiguration);
-            if self.next_configuration.is_some() && !ignores_it {
+            if self.next_configuration.is_some() {
                 self.queue.push(Submission { ticket, command });
                 continue;
             }

@@ -37,9 +37,9 @@ use self::{
     timer::TimedOut,
     transfer::LeaderOrderedCampaign,
 };
-use super::{Role, message::Message, mutant::Mutant, record::Record};
+use super::{Role, message::Message, record::Record};
 use crate::{
-    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, time::Time},
+    base::{bug_switch::mutant, time::Time},
     contract::{
         error::RecoverError,
         log::Index,
@@ -230,9 +230,7 @@ impl Proposer {
                 follower_reads.on_tick(&mut self.state, now, out);
                 // A node that campaigns forgets its leader then. The others must do so too, or
                 // they would look healthy without any voter.
-                if self.state.must_leave_election(now)
-                    && !self.state.config.node_bugs.has(NodeMutant::LearnerKeepsLeader)
-                {
+                if self.state.must_leave_election(now) {
                     self.state.follow(None, out);
                 }
                 self.state.timed_out(now).map_or(Next::Stay, Next::PreVote)
@@ -308,13 +306,12 @@ impl Proposer {
     /// for an earlier state or another ballot are ignored.
     fn on_answer(&mut self, now: Time, from: NodeId, message: Message, out: &mut Effects<Role>) {
         let state = &mut self.state;
-        let stale = state.config.has_bug(Mutant::StaleAcceptedCounts);
         match (&mut self.role_state, message) {
             (ProposerState::Follower(follower_reads), Message::ReadIndexReply { id, index }) => {
                 follower_reads.on_reply(state, now, id, index, out);
             }
             (ProposerState::Leading(leading), Message::Accepted { ballot, first, last })
-                if ballot == leading.ballot() || stale =>
+                if ballot == leading.ballot() =>
             {
                 leading.on_accepted(state, now, from, first, last, out);
             }
@@ -341,8 +338,7 @@ impl Proposer {
     ) -> Next {
         let ProposerState::Preparing(preparing) = &mut self.role_state else { return Next::Stay };
         // A promise is valid for its own ballot only.
-        let stale = self.state.config.has_bug(Mutant::StalePromiseCounts);
-        if ballot != preparing.ballot() && !stale {
+        if ballot != preparing.ballot() {
             return Next::Stay;
         }
         preparing.on_promise(&mut self.state, now, (from, page), out)

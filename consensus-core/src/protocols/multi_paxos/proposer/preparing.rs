@@ -1,7 +1,5 @@
 //! Preparing: phase 1, for all slots at once.
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     CampaignTrigger, Next,
     changes::Handoff,
@@ -9,13 +7,13 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         log::Index,
         membership::voters::NodeId,
         process::{Effect, Effects, Token},
     },
-    protocols::multi_paxos::{Ballot, Message, Role, Value, mutant::Mutant},
+    protocols::multi_paxos::{Ballot, Message, Role, Value},
 };
 
 /// Proof that enough acceptors promised a ballot, with the values to propose in it. Only phase 1
@@ -152,7 +150,6 @@ impl Preparing {
             return Next::Follow;
         }
         let needed = state.config.quorums().prepare().max(1);
-        mutant! { let needed = wrong::promise_quorum_off_by_one(state, needed) }
         if self.promises.count_complete(state.known) < needed {
             return Next::Stay;
         }
@@ -187,7 +184,7 @@ impl Preparing {
             to: state.config.acceptor(of),
             message: Message::Prepare { ballot, first, transfer },
             // A round that is not durable could be used again after a crash (2.5).
-            after: (!state.config.has_bug(Mutant::RoundNotDurable)).then_some(self.token),
+            after: Some(self.token),
         });
     }
 }

@@ -2,13 +2,8 @@
 
 use std::collections::BTreeMap;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use crate::{
-    base::{
-        bug_switch::{Bugs, mutant},
-        sorted::SortedMap,
-    },
+    base::{bug_switch::Bugs, sorted::SortedMap},
     contract::{log::Index, membership::voters::NodeId},
     protocols::multi_paxos::{Ballot, Config, Value, Vote, mutant::Mutant},
 };
@@ -67,15 +62,14 @@ impl Promises {
             return false;
         };
         // The slots between this part and the earlier ones are missing.
-        if page.first > report.next && !self.bugs.has(Mutant::PartSkipped) {
+        if page.first > report.next {
             return false;
         }
-        mutant! { let page = wrong::merged_by_position(self.bugs, page) }
         self.base = self.base.max(page.base);
         report.base = report.base.max(page.base);
         let has_new_slots = page.upto >= report.next;
         report.next = report.next.max(page.upto.next());
-        report.is_complete = page.upto >= page.last || self.bugs.has(Mutant::FirstPartIsAll);
+        report.is_complete = page.upto >= page.last;
         let is_news = has_new_slots || report.is_complete;
         for vote in page.votes {
             self.keep_if_latest(vote);
@@ -122,9 +116,7 @@ impl Promises {
     /// that has discarded slots after `known` does not count, since it reports nothing about them
     /// (MPX-P02).
     pub(super) fn count_complete(&self, known: Index) -> usize {
-        let blind = self.bugs.has(Mutant::ForgottenReadAsNothing);
-        let tells =
-            |report: &&AcceptorReport| report.is_complete && (report.base <= known || blind);
+        let tells = |report: &&AcceptorReport| report.is_complete && report.base <= known;
         self.promises.values().filter(tells).count()
     }
 
@@ -147,7 +139,6 @@ impl Promises {
         let mut gaps = 0_u64;
         for (slot, (ballot, value)) in self.votes.range(known.next()..) {
             let gap = slot.0 - at.0 - 1;
-            mutant! { if wrong::gap_ends_recovery(self.bugs, gap) { break } }
             gaps = gaps.saturating_add(gap);
             if gaps > GAPS_MAX {
                 return None;
@@ -159,9 +150,7 @@ impl Promises {
                 Value::Membership(_) if self.is_void(*slot, *ballot) => values.push(Value::NoOp),
                 Value::Membership(_) => {
                     values.push(value.clone());
-                    if !self.bugs.has(Mutant::VotesBehindConfigurationKept) {
-                        break;
-                    }
+                    break;
                 }
             }
         }
@@ -175,7 +164,6 @@ impl Promises {
     fn is_void(&self, slot: Index, ballot: Ballot) -> bool {
         let mut later_votes = self.votes.range(slot.next()..);
         later_votes.any(|(_, (later, _))| *later > ballot)
-            && !self.bugs.has(Mutant::VoidConfigurationRevived)
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     },
     protocols::{
         leadership::{ReadState, lease_length},
-        multi_paxos::{Config, Message, Role, mutant::Mutant},
+        multi_paxos::{Config, Message, Role},
     },
 };
 
@@ -31,23 +31,16 @@ impl Config {
     /// acceptor keeps it for an election timeout by its own clock, which may be faster.
     pub(in crate::protocols::multi_paxos) fn lease_length(&self) -> Duration {
         let drift = self.clock_drift();
-        mutant! { let drift = wrong::lease_ignores_drift(self, drift) }
         lease_length(self.election_timeout(), drift)
     }
 
     /// Returns the largest value that enough acceptors have reached for every phase 1 quorum to
     /// contain one of them.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    fn reached<T: Ord + Copy + Default>(
-        &self,
-        off_by_one: Mutant,
-        reached: impl FnMut(NodeId) -> T,
-    ) -> T {
+    fn reached<T: Ord + Copy + Default>(&self, reached: impl FnMut(NodeId) -> T) -> T {
         let mut values: Vec<T> = self.acceptors().map(reached).collect();
         values.sort_unstable();
         // The acceptors before this position are fewer than a phase 1 quorum.
         let position = self.rival_prepare() - 1;
-        mutant! { let position = wrong::one_acceptor_less(self, off_by_one, position) }
         values.get(position.min(values.len() - 1)).copied().unwrap_or_default()
     }
 }
@@ -121,7 +114,7 @@ impl Leading {
         }
         let Some(progress) = self.note_message(from, now) else { return };
         progress.on_round(round);
-        self.on_promise(state, now, from, round, promise);
+        self.on_promise(state, from, round, promise);
         self.advance_reads(state, now, out);
     }
 
@@ -129,13 +122,12 @@ impl Leading {
     pub(super) fn advance_reads(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
         // After a new configuration is chosen, other acceptors may decide. This round does not ask
         // them.
-        if self.reads.is_idle() || !self.knows_all(state) || self.is_over() {
+        if self.reads.is_idle() || !self.knows_all() || self.is_over() {
             return;
         }
         let progress = &self.progress;
-        let round = state.config.reached(Mutant::ReadQuorumOffByOne, |node| {
-            progress.get(&node).map_or(0, |acceptor| acceptor.round())
-        });
+        let round =
+            state.config.reached(|node| progress.get(&node).map_or(0, |acceptor| acceptor.round()));
         if let Some((asked_at, at, reads)) = self.reads.confirmed(round) {
             state.confirm(asked_at, at);
             for ticket in reads.tickets {
@@ -151,16 +143,14 @@ impl Leading {
     }
 
     /// Returns whether this leader knows all values that earlier leaders may have chosen.
-    pub(super) fn knows_all(&self, state: &State) -> bool {
-        self.chosen() >= self.first_own_slot || state.config.has_bug(Mutant::ReadBeforeRecovery)
+    pub(super) fn knows_all(&self) -> bool {
+        self.chosen() >= self.first_own_slot
     }
 
     /// Notes an acceptor's promise to refuse other ballots, from its answer to heartbeat `round`.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     fn on_promise(
         &mut self,
         state: &State,
-        now: Time,
         acceptor: NodeId,
         round: u64,
         promise: Option<Duration>,
@@ -170,7 +160,6 @@ impl Leading {
         }
         let Some(promise) = promise else { return };
         let Some(sent) = self.rounds.began(round) else { return };
-        mutant! { let sent = wrong::lease_timed_at_answer(state, sent, now) }
         // The two nodes may be configured differently: the shorter time counts.
         let length = state.config.lease_length().min(promise);
         let until = self.promised.entry(acceptor).or_default();
@@ -180,18 +169,15 @@ impl Leading {
     /// Returns until when no other node can lead, as far as this leader knows; `None` if it has no
     /// lease. If acceptors have stopped answering, the time is long past.
     pub(super) fn lease_until(&self, state: &State) -> Option<Time> {
-        let lasts = state.config.has_bug(Mutant::LeaseThroughTransfer);
         if !state.config.lease()
-            || !self.knows_all(state)
-            || self.is_lease_void && !lasts
+            || !self.knows_all()
+            || self.is_lease_void
             || self.next_configuration.is_some()
         {
             return None;
         }
         let promised = &self.promised;
-        Some(state.config.reached(Mutant::LeaseQuorumOffByOne, |node| {
-            promised.get(&node).copied().unwrap_or_default()
-        }))
+        Some(state.config.reached(|node| promised.get(&node).copied().unwrap_or_default()))
     }
 
     /// Returns whether no other node can lead at `now`. `now` must not be earlier than the arrival

@@ -11,7 +11,7 @@ use crate::{
     },
     protocols::{
         leadership::{Confirmed, ElectionTimer},
-        multi_paxos::{Ballot, Config, Message, Record, Role, mutant::Mutant},
+        multi_paxos::{Ballot, Config, Message, Record, Role},
         single_decree::paxos::Round,
     },
 };
@@ -73,9 +73,7 @@ impl State {
                 let reason = "it has an earlier round than before";
                 return Err(RecoverError::Contradiction { token: token.0, reason });
             }
-            if !config.has_bug(Mutant::RoundForgottenOnRestart) {
-                used = round;
-            }
+            used = round;
             first = first.or(Some(token));
             last = token;
         }
@@ -170,9 +168,7 @@ impl State {
         }
         let is_news = era > self.era;
         self.era = era;
-        if !(is_news && self.config.has_bug(Mutant::FormerMembersDecide)) {
-            self.config.reconfigure(membership);
-        }
+        self.config.reconfigure(membership);
         is_news
     }
 

@@ -7,7 +7,7 @@
 
 use super::{leading::Leading, state::State};
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::time::Time,
     contract::{
         error::{SubmitError, TransferError},
         membership::{change::ChangeError, voters::NodeId},
@@ -204,7 +204,7 @@ impl Leading {
     /// Proposes a no-op, with which the other acceptors can show that they have room. One that has
     /// missed the last slot could not show it otherwise, because this leader takes no commands.
     fn probe_acceptors(&mut self, state: &State, now: Time, out: &mut Effects<Role>) {
-        if !self.batches.is_empty() || state.config.node_bugs.has(NodeMutant::FullLeaderStays) {
+        if !self.batches.is_empty() {
             return;
         }
         self.no_transfer_until = now + state.config.election_timeout();

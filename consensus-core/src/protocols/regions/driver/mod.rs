@@ -7,15 +7,13 @@ mod leaders;
 mod places;
 mod replicas;
 mod spans;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::time::Duration;
 
 use self::places::{List, NodeAt, OfNode, OfRow, RowAt};
 use super::{Command, Led, Move, Reason, Region, RegionMap, Report, Reports, leaders};
 use crate::{
-    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
@@ -92,7 +90,6 @@ pub struct Driver {
     spans: SortedMap<GroupId, spans::SpanTimes>,
     /// Since when a node runs without a family that it has registered.
     absent: SortedMap<(NodeId, String), Time>,
-    node_bugs: Bugs<NodeMutant>,
 }
 
 /// A move that the driver has seen in the map.
@@ -206,15 +203,7 @@ impl Driver {
             bytes: SortedMap::new(),
             spans: SortedMap::new(),
             absent: SortedMap::new(),
-            node_bugs: Bugs::default(),
         }
-    }
-
-    /// Puts a known bug back, for tests that must find it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Option<NodeMutant>) -> Self {
-        Self { node_bugs: Bugs::maybe(mutant), ..self }
     }
 
     /// Plans one round, and returns the commands for the map and the leadership transfers that the

@@ -7,12 +7,9 @@ use super::{
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::{
-        node_mutant::Mutant as NodeMutant,
-        sorted::{self, SortedMap},
-    },
+    base::sorted::{self, SortedMap},
     contract::membership::voters::NodeId,
-    protocols::regions::{Command, Move, Mutant, Reason},
+    protocols::regions::{Command, Move, Reason},
 };
 
 /// The number of running moves from which on no replica is removed without a copy.
@@ -179,9 +176,6 @@ impl Round<'_> {
     /// Moves replicas off the nodes that have grown beyond their capacity, the largest first. This
     /// is as urgent as a repair, so it may use all copies of a node.
     pub(super) fn relieve_full_nodes(&mut self) {
-        if self.driver.node_bugs.has(NodeMutant::FullNodeKept) {
-            return;
-        }
         for place in self.nodes.places() {
             let node = &self.nodes[place];
             // A node that stops reports no capacity, and keeps its replicas.
@@ -247,8 +241,7 @@ impl Round<'_> {
         let source = &self.nodes[from];
         let target = &self.nodes[to];
         let gap = source.weight.saturating_sub(target.weight);
-        let has_no_margin = self.map.bugs.has(Mutant::NoMargin) && gap > 0;
-        let are_even = gap <= balancing.tolerated_gap && !has_no_margin;
+        let are_even = gap <= balancing.tolerated_gap;
         if are_even || balancing.exhausted.contains(&(from, target.zone)) {
             return None;
         }
@@ -256,7 +249,7 @@ impl Round<'_> {
         let is_movable = |row: &Row<'_>| {
             // A move narrows the gap by twice the weight. Overshooting could cause a move back.
             let source_stays_heavier = gap > 2 * row.weight();
-            (source_stays_heavier || has_no_margin) && self.may_balance(row, from, target.zone)
+            source_stays_heavier && self.may_balance(row, from, target.zone)
         };
         let rows = source.rows.iter().map(|&at| (at, &self.rows[at]));
         let mut movable = rows.filter(|(_, row)| is_movable(row)).peekable();
@@ -275,8 +268,7 @@ impl Round<'_> {
     fn may_balance(&self, row: &Row<'_>, from: NodeAt, zone: Zone) -> bool {
         let source = &self.nodes[from];
         let peers_in = |zone| self.replicas_in_zone(row, zone, Some(source.id));
-        let stays_spread =
-            peers_in(zone) <= peers_in(source.zone) || self.map.bugs.has(Mutant::ZonesIgnored);
+        let stays_spread = peers_in(zone) <= peers_in(source.zone);
         stays_spread && self.may_move_freely(row)
     }
 
@@ -297,8 +289,7 @@ impl Round<'_> {
         let node = &self.nodes[place];
         let Some(report) = node.report else { return false };
         let Some((_, led)) = row.leader else { return false };
-        let has_room =
-            node.bytes + row.bytes <= report.capacity || self.map.bugs.has(Mutant::CapacityIgnored);
+        let has_room = node.bytes + row.bytes <= report.capacity;
         if !node.takes_more || !has_room {
             return false;
         }

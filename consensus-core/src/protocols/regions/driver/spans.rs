@@ -5,14 +5,12 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Action, Round, Row,
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::{bug_switch::mutant, node_mutant::Mutant as NodeMutant, sorted, time::Time},
+    base::{sorted, time::Time},
     contract::process::GroupId,
     protocols::regions::{Command, Size, root_of, splits::name_after_split},
     state::effects::EFFECTS_FROM,
@@ -138,9 +136,7 @@ impl<'a> Round<'a> {
         let is_large = size.bytes > self.driver.limits.split_bytes;
         let has_many_calls = size.calls > self.driver.limits.split_calls;
         let is_busy = has_lasted(&mut self.times(at).busy, has_many_calls, now, BUSY_MIN);
-        let has_many_keys = size.splits_keys
-            && size.key_percent >= KEY_PERCENT_MAX
-            && !self.driver.node_bugs.has(NodeMutant::FullKeyTableKept);
+        let has_many_keys = size.splits_keys && size.key_percent >= KEY_PERCENT_MAX;
 
         if is_large && let Some(middle) = &size.middle {
             Some(middle)
@@ -234,7 +230,6 @@ impl<'a> Round<'a> {
             && lower_size.calls + upper_size.calls <= limits.split_calls / 4
             && lower_size.key_percent + upper_size.key_percent < MERGED_KEY_PERCENT_LIMIT;
         let wait = limits.merge_after;
-        mutant! { let wait = wrong::merged_at_once(self.map.bugs, wait) }
         if !has_lasted(&mut self.times(upper).quiet, is_quiet, now, wait) {
             return;
         }

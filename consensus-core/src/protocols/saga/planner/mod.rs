@@ -5,8 +5,6 @@
 //! durable. So another executor can continue the saga from its log at any point.
 
 mod replay;
-#[cfg(feature = "mutants")]
-mod wrong;
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,17 +18,12 @@ use super::{
     barrier::{EffectKey, SagaId},
     event::{AttemptOutcome, Call, Effect, Event, Op},
     graph::{Class, Graph, StepId},
-    mutant::Mutant,
     pending_requests::{PendingRequest, Phase, UnderWay},
     record::{Entry, Epoch, Order, Reason, Record, Seq},
     retry::{PATIENCE, Retry},
     state::{Contradiction, Direction, OrderError, Standing, State},
 };
-use crate::base::{
-    bug_switch::{Bugs, mutant},
-    sorted::SortedMap,
-    time::Time,
-};
+use crate::base::{sorted::SortedMap, time::Time};
 
 /// The cause of a compensation that was refused without one.
 const NO_REASON: Bytes = Bytes::from_static(b"the compensation was refused without a reason");
@@ -54,7 +47,6 @@ pub struct Saga {
     spent_before: Duration,
     rng: ChaCha8Rng,
     has_ended: bool,
-    bugs: Bugs<Mutant>,
 }
 
 impl Saga {
@@ -66,7 +58,7 @@ impl Saga {
         now: Time,
         out: &mut Vec<Effect>,
     ) -> Self {
-        let saga = Self::open((id, graph), (epoch, Bugs::default()), &[], input, now, out);
+        let saga = Self::open((id, graph), epoch, &[], input, now, out);
         saga.expect("a saga without a log can begin")
     }
 
@@ -85,19 +77,19 @@ impl Saga {
         if log.is_empty() {
             return Err(Contradiction { seq: Seq(1), reason: "the log is empty" });
         }
-        Self::open((id, graph), (epoch, Bugs::default()), log, Bytes::new(), now, out)
+        Self::open((id, graph), epoch, log, Bytes::new(), now, out)
     }
 
     /// Continues a saga from its log, or begins it if the log is empty.
     pub(crate) fn open(
         (id, graph): (SagaId, Arc<Graph>),
-        (epoch, bugs): (Epoch, Bugs<Mutant>),
+        epoch: Epoch,
         log: &[Entry],
         input: Bytes,
         now: Time,
         out: &mut Vec<Effect>,
     ) -> Result<Self, Contradiction> {
-        let mut saga = Self::new(id, graph, epoch, now, bugs);
+        let mut saga = Self::new(id, graph, epoch, now);
         if log.is_empty() {
             let digest = saga.graph.digest();
             saga.write(now, Record::Begun { digest, input, parent: None }, out);
@@ -114,12 +106,12 @@ impl Saga {
         Ok(saga)
     }
 
-    fn new(id: SagaId, graph: Arc<Graph>, epoch: Epoch, now: Time, bugs: Bugs<Mutant>) -> Self {
+    fn new(id: SagaId, graph: Arc<Graph>, epoch: Epoch, now: Time) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(id.0 as u64 ^ (id.0 >> 64) as u64);
         rng.set_stream(epoch.0);
         Self {
             id,
-            state: State::new(&graph, bugs),
+            state: State::new(&graph),
             graph,
             epoch,
             last: Seq::default(),
@@ -130,17 +122,7 @@ impl Saga {
             spent_before: Duration::ZERO,
             rng,
             has_ended: false,
-            bugs,
         }
-    }
-
-    /// Enables a known bug.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self.state.set_bugs(self.bugs);
-        self
     }
 
     /// Returns the id of the saga.
@@ -249,11 +231,10 @@ impl Saga {
     ) {
         // All attempts have the same effect, so the reply to an earlier attempt counts, too.
         let Some(pending) = self.pending_requests.get(&key.step).copied() else { return };
-        let is_same_round = pending.key.round == key.round || self.bugs.has(Mutant::KeyOfAttempt);
+        let is_same_round = pending.key.round == key.round;
         if pending.key.op != key.op || !is_same_round {
             return;
         }
-        mutant! { let outcome = wrong::unknown_is_rejected(self.bugs, outcome) }
         let step = key.step;
         let attempts = self.attempts(step, key.op);
         let record = match (key.op, outcome) {
@@ -366,10 +347,7 @@ impl Saga {
     }
 
     fn is_ready(&self, id: StepId) -> bool {
-        self.graph.before(id).all(|before| {
-            mutant! { if wrong::pivot_before_all(self, id, before) { return true } }
-            self.state.standing(before) == Standing::Done
-        })
+        self.graph.before(id).all(|before| self.state.standing(before) == Standing::Done)
     }
 
     /// Undoes the saga. First waits for the answers to all requests that were sent. Then undoes, in
@@ -384,7 +362,6 @@ impl Saga {
             }
             let phase = self.pending_requests.get(&id).map(|pending| pending.phase);
             let is_asked = matches!(phase, Some(Phase::Asked { .. }));
-            mutant! { let is_asked = is_asked || wrong::asked_on_the_way_back(self, id, now) }
             if is_asked {
                 unresolved = true;
             } else {
@@ -393,7 +370,7 @@ impl Saga {
                 self.write(now, Record::Unresolved { step: id, attempts }, out);
             }
         }
-        if unresolved && !self.bugs.has(Mutant::UndoBeforeResolved) {
+        if unresolved {
             return;
         }
         for id in steps.into_iter().rev() {
@@ -409,7 +386,7 @@ impl Saga {
     fn can_undo(&self, id: StepId) -> bool {
         let mut dependents = self.graph.steps().filter(|(other, _)| self.graph.leads(id, *other));
         let open = |other| self.state.must_be_undone(&self.graph, other);
-        self.bugs.has(Mutant::UndoInAnyOrder) || !dependents.any(|(other, _)| open(other))
+        !dependents.any(|(other, _)| open(other))
     }
 
     /// Schedules a request. It is sent at the given time, but not before all records written so far
@@ -420,7 +397,6 @@ impl Saga {
             Op::Action => of.round,
             Op::Undo => of.undo_round,
         };
-        mutant! { let round = wrong::key_of_attempt(self.bugs, round, attempt) }
         let key = EffectKey { saga: self.id, step, op, round };
         let after = self.last;
         let phase = Phase::Resting(at);
@@ -451,10 +427,9 @@ impl Saga {
 
     /// Sends the requests that are due.
     fn send_due_requests(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let skips_wait = self.bugs.has(Mutant::CallBeforeRecord);
         for (step, pending) in &mut self.pending_requests {
             let Phase::Resting(due) = pending.phase else { continue };
-            if now < due || pending.is_postponed || (pending.after > self.durable && !skips_wait) {
+            if now < due || pending.is_postponed || pending.after > self.durable {
                 continue;
             }
             let timeout = self.graph.step(*step).map(|step| step.timeout).unwrap_or_default();

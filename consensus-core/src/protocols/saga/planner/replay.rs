@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Contradiction, Entry, Epoch, Graph, Saga, SagaId};
-use crate::base::{bug_switch::Bugs, time::Time};
+use crate::base::time::Time;
 
 impl Saga {
     /// Reads a saga's log, and requests nothing before the first [order](Self::order) or event.
@@ -16,7 +16,7 @@ impl Saga {
         log: &[Entry],
         now: Time,
     ) -> Result<Self, Contradiction> {
-        let mut saga = Self::new(of.0, of.1, epoch, now, Bugs::default());
+        let mut saga = Self::new(of.0, of.1, epoch, now);
         saga.replay(log).map(|()| saga)
     }
 

@@ -6,11 +6,9 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{CHOSEN, Config, Control, LEARNER, Message, Number, Proposal, Record};
 use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap, time::Time},
+    base::{sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
         log::Decided,
@@ -66,7 +64,6 @@ impl Learner {
         if self.chosen.is_some() || !self.config.acceptors().is_voter(from) {
             return;
         }
-        mutant! { let from = wrong::learn_twice(&self.config, from, &self.acceptors_of(&proposal)) }
         // The acceptor has accepted a proposal of the same or a higher number since, so this
         // message is old.
         let known: Option<Number> = self.accepted.get(&from).map(Proposal::number);
@@ -88,11 +85,7 @@ impl Learner {
     /// Returns the acceptors that have accepted this proposal. The same value under another number
     /// is another proposal (PAX-P03).
     fn acceptors_of(&self, proposal: &Proposal) -> BTreeSet<NodeId> {
-        let same = |accepted: &Proposal| {
-            mutant! { if wrong::across_numbers(&self.config, accepted, proposal) { return true } }
-            accepted == proposal
-        };
-        let same = self.accepted.iter().filter(|(_, accepted)| same(accepted));
+        let same = self.accepted.iter().filter(|(_, accepted)| *accepted == proposal);
         same.map(|(node, _)| *node).collect()
     }
 

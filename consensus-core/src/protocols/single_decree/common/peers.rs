@@ -2,11 +2,8 @@
 
 use std::collections::BTreeSet;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
-use super::{ACCEPTOR, Config, LEARNER, PROPOSER, mutant::Mutant};
+use super::{ACCEPTOR, Config, LEARNER, PROPOSER};
 use crate::{
-    base::bug_switch::mutant,
     contract::{
         membership::voters::NodeId,
         process::{Address, RoleId},
@@ -18,7 +15,6 @@ impl Config {
     /// Returns the pauses of a role, starting with the shortest.
     pub(super) fn pause(&self, seat: RoleId) -> Pause {
         let longest = self.pause_max();
-        mutant! { let longest = wrong::pause_fixed(self, longest) }
         Pause::new(self.seed(), seat, self.retry(), longest)
     }
 
@@ -42,14 +38,7 @@ impl Config {
     }
 
     /// Tells whether these nodes include at least `needed` acceptors.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(super) fn has_quorum(
-        &self,
-        needed: usize,
-        off_by_one: Mutant,
-        nodes: &BTreeSet<NodeId>,
-    ) -> bool {
-        mutant! { let needed = wrong::one_less(self, off_by_one, needed) }
+    pub(super) fn has_quorum(&self, needed: usize, nodes: &BTreeSet<NodeId>) -> bool {
         let counted = nodes.iter().filter(|node| self.acceptors().is_voter(**node)).count();
         counted >= needed.max(1)
     }

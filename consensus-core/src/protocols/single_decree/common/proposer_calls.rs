@@ -2,11 +2,9 @@
 
 use std::mem;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{CHOSEN, Phase, proposer::Proposer};
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::SubmitError,
         log::Index,
@@ -34,7 +32,6 @@ impl Proposer {
             if !self.admit(ticket, out) {
                 continue;
             }
-            mutant! { if wrong::read_joins_running_ballot(self, ticket) { continue } }
             // The read waits for the next ballot. Promises that were given before it arrived do not
             // show what was chosen since.
             self.reads.push(ticket);

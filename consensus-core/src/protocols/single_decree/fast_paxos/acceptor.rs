@@ -9,7 +9,6 @@ use bytes::Bytes;
 use super::wrong;
 use super::{
     Ballot, Config, Control, Message, Proposal, Record, Round, acceptor_records::AcceptorRecords,
-    mutant::Mutant,
 };
 use crate::{
     base::{bug_switch::mutant, time::Time},
@@ -75,9 +74,7 @@ impl Acceptor {
                 if ballot <= self.promised {
                     return contradiction(token, "the promised ballot is earlier than before");
                 }
-                if !self.config.has_bug(Mutant::PromiseNotBroughtBack) {
-                    self.promised = ballot;
-                }
+                self.promised = ballot;
                 self.retained.promise(token);
             }
             Record::Voted(proposal) => {
@@ -97,7 +94,7 @@ impl Acceptor {
 
     /// Phase 1b: promises to take no part in earlier ballots, and reports its last vote (2.2).
     fn on_prepare(&mut self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) {
-        if self.is_behind(ballot) && !self.config.has_bug(Mutant::PromiseGoesBack) {
+        if self.is_behind(ballot) {
             return self.refuse(from, ballot, out);
         }
         if self.voted.as_ref().is_some_and(|voted| voted.round.ballot >= ballot) {
@@ -114,14 +111,13 @@ impl Acceptor {
             self.retained.promise(token);
         }
         let promise = Message::Promise { ballot, voted: self.voted.clone() };
-        let skips_durability = self.config.has_bug(Mutant::PromiseNotDurable);
-        self.retained.send_when_durable(self.config.proposer(from), promise, skips_durability, out);
+        self.retained.send_when_durable(self.config.proposer(from), promise, false, out);
     }
 
     /// Phase 2b of a classic round: votes, unless it has given a promise to a later ballot (2.2).
     fn on_accept(&mut self, from: NodeId, proposal: Proposal, out: &mut Effects<Self>) {
         let ballot = proposal.round.ballot;
-        if self.is_behind(ballot) && !self.config.has_bug(Mutant::PromiseIgnored) {
+        if self.is_behind(ballot) {
             return self.refuse(from, ballot, out);
         }
         // A repeated proposal is answered again. A vote is never replaced within its round.
@@ -135,7 +131,7 @@ impl Acceptor {
             return self.refuse(from, ballot, out);
         }
         let round = Round::fast(ballot);
-        if !self.may_vote(round) && !self.config.has_bug(Mutant::FastVoteGoesBack) {
+        if !self.may_vote(round) {
             return self.report_vote(out);
         }
 
@@ -168,7 +164,7 @@ impl Acceptor {
 
     /// Stops voting in the fast round of any ballot before this one.
     fn close_fast_rounds(&mut self, ballot: Ballot) {
-        if self.open < Some(ballot) && !self.config.has_bug(Mutant::PromiseLeavesOpen) {
+        if self.open < Some(ballot) {
             self.open = None;
         }
     }
@@ -196,12 +192,11 @@ impl Acceptor {
     /// Sends its last vote to the round's coordinator and all learners, once the vote is durable.
     fn report_vote(&self, out: &mut Effects<Self>) {
         let Some(proposal) = self.voted.clone() else { return };
-        let skips_durability = self.config.has_bug(Mutant::VoteNotDurable);
         let coordinator = self.config.proposer(proposal.round.ballot.node);
         let learners = self.config.learners().voters().map(|node| self.config.learner(node));
         for address in [coordinator].into_iter().chain(learners) {
             let accepted = Message::Accepted { proposal: proposal.clone() };
-            self.retained.send_when_durable(address, accepted, skips_durability, out);
+            self.retained.send_when_durable(address, accepted, false, out);
         }
     }
 
@@ -246,7 +241,7 @@ impl Process for Acceptor {
         // The first fast round is open unless the acceptor has given a promise or a vote since
         // (3.1).
         let is_first = acceptor.promised == first && acceptor.voted.is_none();
-        if is_first || acceptor.config.has_bug(Mutant::FirstRoundReopened) {
+        if is_first {
             acceptor.open = Some(first);
         }
         Ok(acceptor)

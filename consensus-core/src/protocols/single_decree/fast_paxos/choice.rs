@@ -3,17 +3,12 @@
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     config::Config,
     mutant::Mutant,
     round::{Kind, Proposal},
 };
-use crate::{
-    base::{bug_switch::mutant, sorted::SortedMap},
-    contract::membership::voters::NodeId,
-};
+use crate::{base::sorted::SortedMap, contract::membership::voters::NodeId};
 
 /// What a coordinator may propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +31,6 @@ impl Config {
     pub(super) fn choice(&self, answers: &SortedMap<NodeId, Option<Proposal>>) -> Choice {
         let votes = || answers.values().flatten();
         let Some(last) = votes().map(|vote| vote.round).max() else { return Choice::Anything };
-        mutant! { let last = wrong::lowest_round_picked(self, votes(), last) }
         let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
         for vote in votes().filter(|vote| vote.round == last) {
             *counts.entry(&vote.value).or_default() += 1;
@@ -59,9 +53,7 @@ impl Config {
     /// acceptors have answered. The number grows with `answers`.
     fn choosable_from(&self, answers: usize) -> usize {
         let all = self.acceptors().voters().len();
-        mutant! { let answers = wrong::threshold_of_quorum(self, answers) }
         let needed = (answers + self.quorums().accept(Kind::Fast)).saturating_sub(all).max(1);
-        mutant! { let needed = wrong::choosable_off_by_one(self, needed) }
         needed
     }
 

@@ -15,7 +15,6 @@ use super::{
     choice::Choice,
     config::Config,
     message::Message,
-    mutant::Mutant,
     proposer::Proposer,
     round::{Kind, Proposal, Round},
 };
@@ -111,7 +110,6 @@ impl Proposer {
         };
         self.phase = Phase::Preparing(preparing);
         self.send(out);
-        mutant! { wrong::phase_one_skipped(self, now, out) }
     }
 
     /// Sends the current phase's request to all acceptors that have not answered.
@@ -128,10 +126,9 @@ impl Proposer {
             }
             Phase::Idle | Phase::Resting { .. } | Phase::Done => return,
         };
-        let skips_durability = self.config.has_bug(Mutant::RoundNotDurable);
         // Opening the first ballot depends on no record.
         let has_record = self.written > Token::default();
-        let after = (has_record && !skips_durability).then_some(self.written);
+        let after = has_record.then_some(self.written);
         for acceptor in self.config.acceptors().voters().filter(|node| !answered.contains(node)) {
             out.push(Effect::Send {
                 to: self.config.acceptor(acceptor),
@@ -158,15 +155,13 @@ impl Proposer {
         voted: Option<Proposal>,
         out: &mut Effects<Self>,
     ) {
-        let stale_counts = self.config.has_bug(Mutant::StalePromiseCounts);
         // In phase 2 the value is fixed.
         let Phase::Preparing(running) = &mut self.phase else { return };
-        let present = running.ballot == ballot || stale_counts;
+        let present = running.ballot == ballot;
         if !present || !self.config.acceptors().is_voter(from) {
             return;
         }
 
-        mutant! { let from = wrong::duplicate_promise(&self.config, from, &running.promised) }
         running.promised.insert(from, voted);
         if self.config.has_promises(&running.promised.keys().copied().collect()) {
             self.decide(now, out);
@@ -182,7 +177,7 @@ impl Proposer {
         };
         let Preparing { ballot, promised, reads, .. } = preparing;
         let choice = self.config.choice(&promised);
-        mutant! { let choice = wrong::votes_overlooked(self, choice, &reads) }
+        mutant! { let choice = wrong::votes_overlooked(self, choice) }
         let own_value = if self.fast_tries_exhausted() { self.value.clone() } else { None };
         if let Some(value) = self.pick_value(choice, own_value) {
             // The reads must wait until the value is chosen.
@@ -215,8 +210,7 @@ impl Proposer {
     fn accept(&mut self, now: Time, ballot: Ballot, value: Bytes, out: &mut Effects<Self>) {
         // The first ballot has no phase 1 and so no record yet. Without this one, a restart would
         // not know that the ballot's proposal was made.
-        let is_first = ballot == self.config.first();
-        if is_first && !self.config.has_bug(Mutant::FirstBallotNotRecorded) {
+        if ballot == self.config.first() {
             self.persist_round(ballot.round, out);
         }
         let proposal = Proposal { round: Round::classic(ballot), value };
@@ -235,27 +229,23 @@ impl Proposer {
         if !self.config.acceptors().is_voter(from) {
             return;
         }
-        let stale_counts = self.config.has_bug(Mutant::StaleVoteCounts);
         match &mut self.phase {
             Phase::Open(Open { ballot, votes, until }) => {
-                if vote.round != Round::fast(*ballot) && !stale_counts {
+                if vote.round != Round::fast(*ballot) {
                     return;
                 }
-                mutant! { let from = wrong::duplicate_vote(&self.config, from, votes.keys()) }
                 votes.entry(from).or_insert_with(|| vote.value.clone());
                 until.get_or_insert(now + self.config.retry());
                 self.count_votes(now, &vote.value, out);
             }
             Phase::Accepting { proposal, voted, .. } => {
-                if proposal == vote || stale_counts {
-                    mutant! { let from = wrong::duplicate_vote(&self.config, from, voted.iter()) }
+                if proposal == vote {
                     voted.insert(from);
                     if self.config.has_votes(Kind::Classic, voted) {
                         let proposal = proposal.clone();
                         self.report_chosen(&proposal, out);
                     }
                 }
-                mutant! { wrong::late_vote_counts(self, vote, out) }
             }
             Phase::Idle | Phase::Resting { .. } | Phase::Preparing(_) | Phase::Done => {}
         }
@@ -283,7 +273,6 @@ impl Proposer {
     fn recover_from_collision(&mut self, now: Time, out: &mut Effects<Self>) -> bool {
         let Phase::Open(Open { ballot, votes, .. }) = &self.phase else { return false };
         let voted: BTreeSet<NodeId> = votes.keys().copied().collect();
-        mutant! { if wrong::collision_needs_all(&self.config, voted.len()) { return false } }
         if !self.config.has_recovery(&voted) {
             return false;
         }
@@ -309,19 +298,10 @@ impl Proposer {
     }
 
     /// Gives up a ballot that an acceptor refuses, since a later one has started.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(super) fn on_nack(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        ballot: Ballot,
-        promised: Ballot,
-        out: &mut Effects<Self>,
-    ) {
+    pub(super) fn on_nack(&mut self, now: Time, from: NodeId, ballot: Ballot, promised: Ballot) {
         if self.phase().1 != Some(ballot) || !self.config.acceptors().is_voter(from) {
             return;
         }
-        mutant! { if wrong::nack_counts(self, now, from, ballot, out) { return } }
 
         self.round = self.round.max(promised.round);
         let until = now + self.pause.draw();

@@ -115,9 +115,6 @@ mod record_wire;
 mod role;
 #[path = "../common/simulated.rs"]
 mod simulated;
-#[cfg(feature = "mutants")]
-#[path = "../common/wrong.rs"]
-mod wrong_in_common;
 
 pub use acceptor::Acceptor;
 pub use config::{Builder, Config};

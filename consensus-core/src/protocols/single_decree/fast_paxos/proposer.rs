@@ -5,19 +5,16 @@ use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Control, PROPOSER,
     config::{Config, FIRST},
     coordinator::Phase,
     message::Message,
-    mutant::Mutant,
     proposer_rounds::last_round,
     record::Record,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -148,7 +145,7 @@ impl Proposer {
             Message::Promise { ballot, voted } => self.on_promise(now, from, ballot, voted, out),
             Message::Accepted { proposal } => self.on_accepted(now, from, &proposal, out),
             Message::Nack { ballot, promised } => {
-                self.on_nack(now, from, ballot, promised, out);
+                self.on_nack(now, from, ballot, promised);
             }
             // Only the learner of this node may start a ballot here.
             Message::Ask => {
@@ -183,17 +180,14 @@ impl Process for Proposer {
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
         let (mut round, written) = last_round(records, "a coordinator used a round twice")?;
-        mutant! { round = wrong::round_forgotten_on_restart(&config, round) }
         // After a restart, a coordinator does not know what it has proposed in the first ballot, so
         // it does not continue that ballot.
-        let is_new = round == Round::default() && !config.has_bug(Mutant::FirstBallotPrepared);
+        let is_new = round == Round::default();
         let phase = match Phase::first(&config) {
             Some(first) if is_new => first,
             Some(_) | None => Phase::Idle,
         };
-        if !config.has_bug(Mutant::FirstBallotPrepared) {
-            round = round.max(FIRST);
-        }
+        round = round.max(FIRST);
         Ok(Self {
             pause: config.pause(PROPOSER),
             config,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{Kind, Number, config::Config, mutant::Mutant, rules::ConfigError};
+use super::{Kind, Number, config::Config, rules::ConfigError};
 use crate::{
     base::bug_switch::mutant,
     contract::membership::voters::{Members, NodeId},
@@ -94,29 +94,25 @@ fn fewest(acceptors: &Members, classic: paxos::Quorums) -> usize {
 impl Config {
     /// Tells whether enough acceptors have promised.
     pub(super) fn has_promises(&self, promised: &BTreeSet<NodeId>) -> bool {
-        self.has_quorum(self.quorums().prepare(), Mutant::PromiseQuorumOffByOne, promised)
+        self.has_quorum(self.quorums().prepare(), promised)
     }
 
     /// Tells whether enough acceptors have voted in a fast round to use their votes as promises for
     /// the classic one (3.2).
     pub(super) fn has_recovery(&self, voted: &BTreeSet<NodeId>) -> bool {
-        self.has_quorum(self.quorums().prepare(), Mutant::RecoveryQuorumOffByOne, voted)
+        self.has_quorum(self.quorums().prepare(), voted)
     }
 
     /// Tells whether enough acceptors have voted for a proposal, for its coordinator.
     pub(super) fn has_votes(&self, kind: Kind, voted: &BTreeSet<NodeId>) -> bool {
-        let off_by_one = match kind {
-            Kind::Fast => Mutant::FastQuorumOffByOne,
-            Kind::Classic => Mutant::AcceptQuorumOffByOne,
-        };
-        self.has_quorum(self.quorums().accept(kind), off_by_one, voted)
+        self.has_quorum(self.quorums().accept(kind), voted)
     }
 
     /// Tells whether enough acceptors have voted for a proposal, for a learner.
     pub(super) fn has_chosen(&self, round: Number, voted: &BTreeSet<NodeId>) -> bool {
         let kind = round.kind;
         mutant! { let kind = wrong::fast_quorum_like_classic(self, kind) }
-        self.has_quorum(self.quorums().accept(kind), Mutant::LearnQuorumOffByOne, voted)
+        self.has_quorum(self.quorums().accept(kind), voted)
     }
 }
 

@@ -2,14 +2,12 @@
 
 use std::hash::{Hash, Hasher};
 
-#[cfg(feature = "mutants")]
-use super::wrong;
 use super::{
     Ballot, Config, Control, Message, Proposal, Record, acceptor_records::AcceptorRecords,
     mutant::Mutant,
 };
 use crate::{
-    base::{bug_switch::mutant, time::Time},
+    base::time::Time,
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
@@ -59,9 +57,7 @@ impl Acceptor {
                 if Some(ballot) <= self.promised {
                     return contradiction(token, "the promised ballot is earlier than before");
                 }
-                if !self.config.has_bug(Mutant::PromiseNotBroughtBack) {
-                    self.promised = Some(ballot);
-                }
+                self.promised = Some(ballot);
                 self.retained.promise(token);
             }
             Record::Accepted(proposal) => {
@@ -81,7 +77,7 @@ impl Acceptor {
     /// Phase 1b: promises to take no part in earlier ballots, and reports the proposal that it has
     /// accepted (2.2, 2 a and b).
     fn on_prepare(&mut self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) {
-        if self.is_behind(ballot) && !self.config.has_bug(Mutant::PromiseGoesBack) {
+        if self.is_behind(ballot) {
             return self.refuse(from, ballot, out);
         }
         if self.accepted.as_ref().is_some_and(|accepted| accepted.ballot >= ballot) {
@@ -114,14 +110,13 @@ impl Acceptor {
             let token = self.retained.persist(Record::Accepted(proposal.clone()), out);
             self.store_accepted(token, proposal);
         }
-        let skips_durability = self.config.has_bug(Mutant::AcceptedNotDurable);
         let Some(proposal) = self.accepted.clone() else { return };
         let learners = self.config.learners().voters().map(|node| self.config.learner(node));
         let proposer = self.config.proposer(from);
         let receivers: Vec<Address> = [proposer].into_iter().chain(learners).collect();
         for address in receivers {
             let accepted = Message::Accepted { proposal: proposal.clone() };
-            self.retained.send_when_durable(address, accepted, skips_durability, out);
+            self.retained.send_when_durable(address, accepted, false, out);
         }
     }
 
@@ -144,10 +139,7 @@ impl Acceptor {
 
     /// Tells whether it has given a promise to a later ballot than this one.
     fn is_behind(&self, ballot: Ballot) -> bool {
-        self.promised.is_some_and(|promised| {
-            mutant! { if wrong::rounds_alone(&self.config, ballot, promised) { return false } }
-            ballot < promised
-        })
+        self.promised.is_some_and(|promised| ballot < promised)
     }
 
     /// Refuses to take part in a ballot. The message promises nothing, so it waits for no record.

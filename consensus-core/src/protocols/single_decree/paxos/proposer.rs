@@ -159,14 +159,13 @@ impl Proposer {
             }
             Phase::Idle | Phase::Resting { .. } | Phase::Done => return,
         };
-        let skips_durability = self.config.has_bug(Mutant::RoundNotDurable);
         for acceptor in self.config.acceptors().voters().filter(|node| !answered.contains(node)) {
             out.push(Effect::Send {
                 to: self.config.acceptor(acceptor),
                 message: message.clone(),
                 // The ballot's record is durable before the ballot is sent, so that a crash cannot
                 // lead to its reuse.
-                after: (!skips_durability).then_some(self.written),
+                after: Some(self.written),
             });
         }
     }
@@ -181,15 +180,13 @@ impl Proposer {
     ) {
         let Phase::Preparing(running) = &mut self.phase else {
             // The value of this ballot is fixed (PAX-P07).
-            mutant! { wrong::late_promise_counts(self, ballot, accepted, out) }
             return;
         };
-        let present = running.ballot == ballot || self.config.has_bug(Mutant::StalePromiseCounts);
+        let present = running.ballot == ballot;
         if !present || !self.config.acceptors().is_voter(from) {
             return;
         }
 
-        mutant! { let from = wrong::duplicate_promise(&self.config, from, &running.promised) }
         running.promised.insert(from);
         if let Some(accepted) = accepted {
             let is_highest = running.highest.as_ref().is_none_or(|known| {
@@ -233,14 +230,12 @@ impl Proposer {
     }
 
     fn on_accepted(&mut self, from: NodeId, accepted: &Proposal, out: &mut Effects<Self>) {
-        let stale_counts = self.config.has_bug(Mutant::StaleAcceptedCounts);
         let Phase::Accepting { proposal, accepted: counted, .. } = &mut self.phase else { return };
-        let present = proposal == accepted || stale_counts;
+        let present = proposal == accepted;
         if !present || !self.config.acceptors().is_voter(from) {
             return;
         }
 
-        mutant! { let from = wrong::duplicate_accepted_counts(&self.config, from, counted) }
         counted.insert(from);
         if self.config.has_accepted(counted) {
             let proposal = proposal.clone();
@@ -254,19 +249,10 @@ impl Proposer {
     }
 
     /// Gives up a ballot that an acceptor refuses, since a later one has started (2.2, end).
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    fn on_nack(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        ballot: Ballot,
-        promised: Ballot,
-        out: &mut Effects<Self>,
-    ) {
+    fn on_nack(&mut self, now: Time, from: NodeId, ballot: Ballot, promised: Ballot) {
         if self.phase().1 != Some(ballot) || !self.config.acceptors().is_voter(from) {
             return;
         }
-        mutant! { if wrong::nack_counts(self, now, from, ballot, out) { return } }
 
         self.round = self.round.max(promised.round);
         let until = now + self.pause.draw();
@@ -306,7 +292,7 @@ impl Proposer {
             }
             Message::Accepted { proposal } => self.on_accepted(from, &proposal, out),
             Message::Nack { ballot, promised } => {
-                self.on_nack(now, from, ballot, promised, out);
+                self.on_nack(now, from, ballot, promised);
             }
             // Only the learner of this node may start a ballot here.
             Message::Ask => {
@@ -338,7 +324,6 @@ impl Process for Proposer {
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
         let (round, written) = last_round(records, "a proposer used a round twice")?;
-        mutant! { let round = wrong::round_forgotten_on_restart(&config, round) }
         Ok(Self {
             pause: config.pause(PROPOSER),
             config,

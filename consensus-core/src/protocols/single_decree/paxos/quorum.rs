@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Number, config::Config, mutant::Mutant, rules::ConfigError};
+use super::{Number, config::Config, rules::ConfigError};
 use crate::contract::membership::voters::{Members, NodeId};
 
 /// The sizes of quorums for the two phases of a ballot. Any phase-1 quorum shares an acceptor with
@@ -59,17 +59,17 @@ impl Quorums {
 impl Config {
     /// Tells whether enough acceptors have promised.
     pub(super) fn has_promises(&self, promised: &BTreeSet<NodeId>) -> bool {
-        self.has_quorum(self.quorums().prepare, Mutant::PromiseQuorumOffByOne, promised)
+        self.has_quorum(self.quorums().prepare, promised)
     }
 
     /// Tells whether enough acceptors have accepted a proposal, for its proposer.
     pub(super) fn has_accepted(&self, accepted: &BTreeSet<NodeId>) -> bool {
-        self.has_quorum(self.quorums().accept, Mutant::AcceptQuorumOffByOne, accepted)
+        self.has_quorum(self.quorums().accept, accepted)
     }
 
     /// Tells whether enough acceptors have accepted a proposal, for a learner.
     pub(super) fn has_chosen(&self, _: Number, accepted: &BTreeSet<NodeId>) -> bool {
-        self.has_quorum(self.quorums().accept, Mutant::LearnQuorumOffByOne, accepted)
+        self.has_quorum(self.quorums().accept, accepted)
     }
 }
 

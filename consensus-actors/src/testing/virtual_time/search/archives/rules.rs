@@ -358,14 +358,4 @@ scenarios_find_bugs! {
     half_transaction_is_found: DoubtIgnored in point_waits_for_transactions, "a point is no moment";
     later_entries_are_found: ReplayPassesPoint in points_are_moments, "a point is no moment";
     early_point_is_found: PointBeforeEntries in gap_leads_to_a_new_base, "is incomplete";
-    overwritten_object_is_found: ObjectOverwritten in gap_leads_to_a_new_base, "a point cannot be restored";
-    skipped_object_is_found: MissingEntriesSkipped in missing_object_fails_a_restore, "a damaged point is restored";
-    unnoticed_loss_is_found: LossUnnoticed in archiver_replaces_a_damaged_generation, "is missing";
-    rash_deletion_is_found: RetentionUnchecked in retention_keeps_a_point, "the last intact generation is deleted";
-    mixed_history_is_found: ForkIgnored in image_of_a_disk_ends_the_generation, "has lost the note";
-    other_cluster_is_found: OtherClusterAccepted in archive_belongs_to_one_cluster, "another cluster is accepted";
-    other_program_is_found: AnyBuildReplays in replay_needs_the_same_program, "another program replays";
-    outdated_generation_is_found: UpdateKeepsGeneration in replay_needs_the_same_program, "no program may replay";
-    other_state_is_found: DigestIgnored in replay_must_match_the_digest, "another state is accepted";
-    diverged_base_is_found: DivergedBaseKept in diverged_replica_supplies_no_base, "a base has diverged";
 }

@@ -319,13 +319,5 @@ macro_rules! scenarios_find_bugs {
 scenarios_find_bugs! {
     old_snapshot_is_found: SnapshotsKept in values_are_erased;
     old_journal_is_found: JournalKept in values_are_erased;
-    entries_on_a_new_node_are_found: TailKept in values_are_erased;
     free_pages_are_found: FreePagesKept in rows_are_erased;
-    mark_of_a_delete_is_found: MarksKept in marks_of_deletes_are_erased;
-    spool_is_found: SpoolKept in spool_is_erased;
-    seed_is_found: SeedKept in seed_is_erased;
-    skipped_node_is_found: SilentNodeSkipped in erasure_needs_every_node;
-    unhosted_group_is_found: UnhostedGroupSkipped in unhosted_group_is_not_overlooked;
-    expired_reply_is_found: StaleRowsKept in stored_replies_are_erased;
-    unapplied_transaction_is_found: OpenWorkIgnored in erasure_waits_for_transactions;
 }

@@ -1,11 +1,10 @@
-//! Faults whose effects must end with them. Each scenario is followed by its known bugs.
+//! Faults whose effects must end with them.
 
 use std::{rc::Rc, time::Duration};
 
 use consensus_actors::{Code, transaction::CommitProtocol};
 use consensus_core::{
     GroupId,
-    mutants::NodeMutant,
     transaction::{Answer, Decision, TransactionId},
 };
 use tokio::time::sleep;
@@ -42,13 +41,6 @@ fn corrected_clock_wins_no_more_conflicts() {
     });
 }
 
-#[test]
-#[should_panic(expected = "an earlier write wins")]
-fn corrected_clock_would_keep_winning() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::CorrectedClockWins)));
-    corrected_clock_wins_no_more_conflicts();
-}
-
 // Goal: a session waits for the only write of a node while that node is a member, and goes on
 // without the write once the node is replaced.
 #[test]
@@ -68,20 +60,6 @@ fn session_outlives_its_only_writer() {
         Stage { service: Rc::clone(&service), operator, random }.replace(3, 1).await;
         aftermath::check_kept_tokens(&service).await;
     });
-}
-
-#[test]
-#[should_panic(expected = "a query with an old token")]
-fn session_would_wait_for_ever() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::LostPastAwaited)));
-    session_outlives_its_only_writer();
-}
-
-#[test]
-#[should_panic(expected = "a write is missed")]
-fn session_would_miss_a_write() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::PastGivenUpEarly)));
-    session_outlives_its_only_writer();
 }
 
 // Goal: the journal of a node stays small after the replicas of a family that it lacks have left.
@@ -110,13 +88,6 @@ fn journal_releases_a_dropped_family() {
 #[should_panic(expected = "keeps the records of a deleted replica")]
 fn journal_would_keep_a_dropped_family() {
     KnownBug::put_back(Some(KnownBug::UnhostedReplicaKeepsJournal));
-    journal_releases_a_dropped_family();
-}
-
-#[test]
-#[should_panic(expected = "keeps growing")]
-fn journal_would_keep_idle_commits() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::IdleCommitKeepsJournal)));
     journal_releases_a_dropped_family();
 }
 
@@ -151,11 +122,4 @@ fn time_passes_under_pbft_after_the_clocks_were_ahead() {
         })
         .await;
     });
-}
-
-#[test]
-#[should_panic(expected = "the timer is not on time")]
-fn time_would_stand_still_under_pbft() {
-    KnownBug::put_back(Some(KnownBug::PbftTimeStandsStill));
-    time_passes_under_pbft_after_the_clocks_were_ahead();
 }

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{Stage, run};
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     node::membership::request::MemberRole,
     testing::virtual_time::search::{
         desks::Desks, operator::Operator, plan::Plan, rest::within, service::Service,
@@ -64,13 +64,6 @@ fn abandoned_branches_end_before_they_expire() {
     abandon_booking(CommitProtocol::PaxosCommit);
 }
 
-#[test]
-#[should_panic(expected = "are in doubt")]
-fn abandoned_branches_would_wait_for_their_expiry() {
-    KnownBug::put_back(Some(KnownBug::AbandonedBranchWaits));
-    abandoned_branches_end_before_they_expire();
-}
-
 // Goal: the other nodes end the branches that a learner had prepared when it was lost.
 #[test]
 fn branches_of_a_removed_learner_end() {
@@ -81,11 +74,4 @@ fn branches_of_a_removed_learner_end() {
         Stage { service: Rc::clone(&service), operator, random }.remove(4).await;
         await_end_of_branches(&service).await;
     });
-}
-
-#[test]
-#[should_panic(expected = "are in doubt")]
-fn branches_of_a_removed_learner_would_stay() {
-    KnownBug::put_back(Some(KnownBug::RemovedLearnerLeavesBranch));
-    branches_of_a_removed_learner_end();
 }

@@ -10,7 +10,6 @@ use super::{
     run,
 };
 use crate::{
-    base::known_bugs::KnownBug,
     config::protocols::Protocol,
     node::backup::recover::{Recovery, Survivor},
     testing::{
@@ -92,13 +91,6 @@ fn wiped_majority_founds_no_second_cluster() {
     });
 }
 
-#[test]
-#[should_panic(expected = "a second cluster serves")]
-fn wiped_majority_serves_if_refused_nodes_elect() {
-    KnownBug::put_back(Some(KnownBug::RefusedNodesElect));
-    wiped_majority_founds_no_second_cluster();
-}
-
 // Goal: a majority that was given up does not serve beside the recovered cluster when it returns.
 // Method: in the second round, the old cluster is itself a recovered one.
 #[test]
@@ -123,13 +115,6 @@ fn old_majority_yields_to_the_recovered_cluster() {
             old = new;
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "a second cluster serves")]
-fn old_majority_serves_if_it_ignores_its_successor() {
-    KnownBug::put_back(Some(KnownBug::ReplacedClusterServes));
-    old_majority_yields_to_the_recovered_cluster();
 }
 
 /// Starts node 1 on a wrong disk. The others must serve, also after both have restarted.
@@ -187,13 +172,6 @@ fn recover_refuses_the_disk_of_an_empty_second_cluster() {
     });
 }
 
-#[test]
-#[should_panic(expected = "the disks are mixed")]
-fn recover_mixes_clusters_if_it_checks_only_the_first_disk() {
-    KnownBug::put_back(Some(KnownBug::RecoverTrustsWipedDisk));
-    recover_refuses_the_disk_of_an_empty_second_cluster();
-}
-
 /// Starts a node again on an empty disk, with these nodes in `peers`.
 async fn wipe_and_found(service: &Rc<Service>, node: u64, founders: &'static [u64]) {
     swap_disk(service, node, &empty_disk());
@@ -211,13 +189,6 @@ fn wiped_node_does_not_serve_alone() {
         assert_refuses(&service, 3, "knows it with another data directory").await;
         assert_eq!(add_name(&service.running(1), 2).await.length, 2);
     });
-}
-
-#[test]
-#[should_panic(expected = "a second cluster serves")]
-fn wiped_node_would_serve_alone() {
-    KnownBug::put_back(Some(KnownBug::WipedNodeServesAlone));
-    wiped_node_does_not_serve_alone();
 }
 
 // Goal: if an operator grows a cluster by a longer list in `peers`, the nodes with the data go on
@@ -254,13 +225,6 @@ fn nodes_without_the_recovered_directory_serve_nothing() {
     });
 }
 
-#[test]
-#[should_panic(expected = "a second cluster serves")]
-fn empty_nodes_would_outvote_the_recovered_one() {
-    KnownBug::put_back(Some(KnownBug::EmptyNodesOutvoteRestore));
-    nodes_without_the_recovered_directory_serve_nothing();
-}
-
 // Goal: `recover` tells an older copy of a disk from the latest one, which alone has all its votes.
 #[test]
 fn recovery_notices_an_older_copy() {
@@ -279,13 +243,6 @@ fn recovery_notices_an_older_copy() {
         swap_disk(&service, 2, &image);
         assert_eq!(are_outdated(), [true, false], "the image has a vote");
     });
-}
-
-#[test]
-#[should_panic(expected = "the image has a vote")]
-fn older_copy_would_vote_in_a_recovery() {
-    KnownBug::put_back(Some(KnownBug::OutdatedDiskVotes));
-    recovery_notices_an_older_copy();
 }
 
 // Goal: `recover` uses the votes of a Multi-Paxos replica that makes no usable copy by itself.
@@ -315,11 +272,4 @@ fn recovery_uses_the_votes_of_an_unusable_copy() {
         let copy = recovery.survivors[1].groups[&names].as_ref().expect("node 3 has a copy");
         assert!(copy.log.last() >= acknowledged, "an acknowledged command is lost");
     });
-}
-
-#[test]
-#[should_panic(expected = "an acknowledged command is lost")]
-fn recovery_would_ignore_the_votes_of_an_unusable_copy() {
-    KnownBug::put_back(Some(KnownBug::VotesAfterGapLost));
-    recovery_uses_the_votes_of_an_unusable_copy();
 }

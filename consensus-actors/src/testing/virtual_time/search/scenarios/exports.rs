@@ -2,12 +2,10 @@
 
 use std::{ops::Range, time::Duration};
 
-use consensus_core::mutants::NodeMutant;
 use tokio::time::sleep;
 
 use super::{play, run};
 use crate::{
-    base::known_bugs::KnownBug,
     config::sharding::Sharding,
     node::seed::{
         format::{Part, Reader},
@@ -95,14 +93,6 @@ fn handed_over_keys_are_exported_once() {
     });
 }
 
-// Goal: the scenario above finds its bug.
-#[test]
-#[should_panic(expected = "an export has a key twice")]
-fn copies_in_a_hand_over_would_be_exported() {
-    KnownBug::put_back(Some(KnownBug::ExportIgnoresSpans));
-    handed_over_keys_are_exported_once();
-}
-
 // Goal: a scan in either order lists the keys that an acknowledged transaction has created. Method:
 // the coordinator loses its power before the second group has learned the decision.
 #[test]
@@ -129,11 +119,4 @@ fn scan_waits_for_locked_keys() {
         keys.reverse();
         assert_eq!(downwards, keys, "a scan misses keys");
     });
-}
-
-#[test]
-#[should_panic(expected = "a scan misses keys")]
-fn scan_would_miss_the_keys_of_a_transaction() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::ScanIgnoresLocks)));
-    scan_waits_for_locked_keys();
 }

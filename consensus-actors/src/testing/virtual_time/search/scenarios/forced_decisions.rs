@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use super::lean::on_three_nodes;
 use crate::{
     answers::OpenTransaction,
-    base::known_bugs::KnownBug,
     node::health::open_transactions::open_transactions,
     testing::virtual_time::search::{program::NAMES, service::Host},
     transactions::forced_decision::check_forced_decision,
@@ -94,13 +93,6 @@ fn forced_decision_cannot_contradict_a_known_one() {
     });
 }
 
-#[test]
-#[should_panic(expected = "after a commit")]
-fn unchecked_forced_decision_aborts_a_committed_transaction() {
-    KnownBug::put_back(Some(KnownBug::ForcedDecisionUnchecked));
-    forced_decision_cannot_contradict_a_known_one();
-}
-
 // Goal: a node that does not host the home forces nothing while the home runs. The home gives the
 // transaction up when that node demands the decision.
 #[test]
@@ -125,18 +117,4 @@ fn home_on_other_nodes_decides_itself() {
         let aborted = Answer::Decided(Some(Decision::Abort));
         assert_eq!(demand().await.unwrap(), aborted, "after the demand");
     });
-}
-
-#[test]
-#[should_panic(expected = "beside a running home")]
-fn home_on_other_nodes_would_seem_lost() {
-    KnownBug::put_back(Some(KnownBug::UnhostedHomeSeemsLost));
-    home_on_other_nodes_decides_itself();
-}
-
-#[test]
-#[should_panic(expected = "after the demand")]
-fn home_on_other_nodes_would_wait_for_the_expiry() {
-    KnownBug::put_back(Some(KnownBug::PeerPassesOnNoDemand));
-    home_on_other_nodes_decides_itself();
 }

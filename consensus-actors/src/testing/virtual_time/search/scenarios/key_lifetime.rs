@@ -9,7 +9,6 @@ use tokio::time::sleep;
 
 use super::{lean::add_name_once, run};
 use crate::{
-    base::known_bugs::KnownBug,
     replicated::client::Client,
     testing::virtual_time::{
         faults::Cluster,
@@ -64,13 +63,6 @@ fn transaction_ends_with_its_key() {
     });
 }
 
-#[test]
-#[should_panic(expected = "it has taken effect twice")]
-fn transaction_would_outlive_its_key() {
-    KnownBug::put_back(Some(KnownBug::CallOutlivesKey));
-    transaction_ends_with_its_key();
-}
-
 // Goal: a remote client does not repeat a command with a long deadline after its key has expired.
 #[test]
 fn remote_command_ends_with_its_key() {
@@ -88,13 +80,6 @@ fn remote_command_ends_with_its_key() {
         });
         assert!(delayed.is_err(), "it has taken effect twice");
     });
-}
-
-#[test]
-#[should_panic(expected = "it has taken effect twice")]
-fn remote_command_would_outlive_its_key() {
-    KnownBug::put_back(Some(KnownBug::CallOutlivesKey));
-    remote_command_ends_with_its_key();
 }
 
 // Goal: a command does not wait at its group's gate for longer than its key is kept.
@@ -115,11 +100,4 @@ fn waiting_command_ends_with_its_key() {
         });
         assert!(delayed.is_err(), "it has taken effect twice");
     });
-}
-
-#[test]
-#[should_panic(expected = "it has taken effect twice")]
-fn waiting_command_would_outlive_its_key() {
-    KnownBug::put_back(Some(KnownBug::WaitOutlivesKey));
-    waiting_command_ends_with_its_key();
 }

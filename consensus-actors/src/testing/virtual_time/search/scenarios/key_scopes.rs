@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::run;
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     config::sharding::Sharding,
     testing::virtual_time::{
         faults::Cluster,
@@ -76,13 +76,6 @@ fn change_of_form_pays_once() {
             );
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "it is paid twice")]
-fn change_of_form_would_pay_twice() {
-    KnownBug::put_back(Some(KnownBug::TransitionSkipsFamily));
-    change_of_form_pays_once();
 }
 
 // Goal: whenever its node crashes, a transaction is committed once, and its retry gets the replies.
@@ -188,11 +181,4 @@ fn repeat_calls_no_service() {
         book().await.unwrap();
         assert_eq!(requests(), before, "the service runs again");
     });
-}
-
-#[test]
-#[should_panic(expected = "the service runs again")]
-fn repeat_would_call_its_service() {
-    KnownBug::put_back(Some(KnownBug::ServiceRunsForRepeat));
-    repeat_calls_no_service();
 }

@@ -35,24 +35,10 @@ fn file_with_two_replacements_works() {
     play(Protocol::Pbft, KeyMistake::SeveralEpochs);
 }
 
-#[test]
-#[should_panic(expected = "the replacement")]
-fn soak_new_node_would_wait_in_the_last_epoch() {
-    KnownBug::put_back(Some(KnownBug::NewNodeWaitsInLastEpoch));
-    file_with_two_replacements_works();
-}
-
 // Goal: another node can take the place of an approved one that never joined.
 #[test]
 fn lost_successor_is_skipped() {
     play(Protocol::Pbft, KeyMistake::SuccessorLost);
-}
-
-#[test]
-#[should_panic(expected = "the replacement")]
-fn soak_lost_successor_would_block_all_changes() {
-    KnownBug::put_back(Some(KnownBug::AbandonedEpochBlocks));
-    lost_successor_is_skipped();
 }
 
 // Goal: a refusal names the request that lets the other groups follow those under PBFT.
@@ -73,24 +59,10 @@ fn successor_reports_no_change_that_a_group_lacks() {
     play(Protocol::Pbft, KeyMistake::RequestAtSuccessor);
 }
 
-#[test]
-#[should_panic(expected = "a group lacks the new node")]
-fn successor_would_trust_its_assumed_members() {
-    KnownBug::put_back(Some(KnownBug::AssumedMembersCount));
-    successor_reports_no_change_that_a_group_lacks();
-}
-
 // Goal: owners can give up a change, but not by taking back their approvals.
 #[test]
 fn addition_is_abandoned_by_a_further_epoch() {
     play(Protocol::Pbft, KeyMistake::AdditionAbandoned);
-}
-
-#[test]
-#[should_panic(expected = "the file must be refused")]
-fn approval_would_be_taken_back() {
-    KnownBug::put_back(Some(KnownBug::ApprovalTakenBack));
-    addition_is_abandoned_by_a_further_epoch();
 }
 
 // Goal: a node whose new key is lost votes again with a third key, and not with its first.
@@ -105,23 +77,9 @@ fn rotation_waits_for_a_new_group() {
     play(Protocol::Pbft, KeyMistake::RotationDuringDeployment);
 }
 
-#[test]
-#[should_panic(expected = "the file must be refused")]
-fn rotation_would_split_a_new_group() {
-    KnownBug::put_back(Some(KnownBug::EpochChangesDuringDeployment));
-    rotation_waits_for_a_new_group();
-}
-
 // Goal: `recover` does not count a copy as lost because it lacks the keys, and needs no secret.
 #[test]
 fn recover_asks_for_the_right_keys() {
     let plan = Plan { protocol: Protocol::Pbft, keys: 1, ..Plan::calm(4) };
     run(plan, async |service, _| recover_with_wrong_keys(&service));
-}
-
-#[test]
-#[should_panic(expected = "must ask for the right keys")]
-fn recover_would_drop_intact_groups() {
-    KnownBug::put_back(Some(KnownBug::UnreadableCopyIsLost));
-    recover_asks_for_the_right_keys();
 }

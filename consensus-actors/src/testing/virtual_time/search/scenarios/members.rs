@@ -129,13 +129,6 @@ fn eventual_node_is_replaced_while_another_is_down() {
     });
 }
 
-#[test]
-#[should_panic(expected = "a replacement during an absence takes over")]
-fn successor_never_counts_if_the_eventual_node_leaves_early() {
-    KnownBug::put_back(Some(KnownBug::EventualNodeLeavesEarly));
-    eventual_node_is_replaced_while_another_is_down();
-}
-
 // Goal: a running node that is removed takes no write at the level `one` with it.
 // Method: it is called all the time, and is cut off as soon as a peer has its removal.
 #[test]
@@ -167,13 +160,6 @@ fn removed_eventual_node_hands_over_all_writes() {
             "{stored} of {acknowledged} writes are left"
         );
     });
-}
-
-#[test]
-#[should_panic(expected = "writes are left")]
-fn write_is_lost_if_a_leaving_node_acknowledges_it_alone() {
-    KnownBug::put_back(Some(KnownBug::LeavingNodeWritesAlone));
-    removed_eventual_node_hands_over_all_writes();
 }
 
 // Goal: a hand-over waits for a node that may be restarting. If that node is lost, its successor
@@ -289,13 +275,6 @@ fn margin_follows_flexible_quorums() {
         let findings = doctor(&service).await;
         assert!(findings.contains("needs all 4 voters"), "{findings}");
     });
-}
-
-#[test]
-#[should_panic(expected = "it survives one more failure")]
-fn margin_of_a_majority_is_too_large() {
-    KnownBug::put_back(Some(KnownBug::MarginOfMajorities));
-    margin_follows_flexible_quorums();
 }
 
 // Goal: a region has three replicas, so it survives only one failure in a cluster of any size.
@@ -460,13 +439,6 @@ fn outdated_node_cannot_join_after_the_switch() {
     });
 }
 
-#[test]
-#[should_panic(expected = "it is refused")]
-fn outdated_node_would_join_after_the_switch() {
-    KnownBug::put_back(Some(KnownBug::OutdatedNodeJoins));
-    outdated_node_cannot_join_after_the_switch();
-}
-
 // Goal: `add --learner` of a voter does not claim that the node is a learner.
 #[test]
 fn voter_is_not_reported_as_a_learner() {
@@ -492,13 +464,6 @@ fn removed_node_is_not_replaced() {
     });
 }
 
-#[test]
-#[should_panic(expected = "it is refused")]
-fn successor_of_a_removed_node_would_stay_a_learner() {
-    KnownBug::put_back(Some(KnownBug::SuccessorStaysLearner));
-    removed_node_is_not_replaced();
-}
-
 // Goal: during an update that adds a family, a node without that family removes no member.
 #[test]
 fn node_that_lacks_a_group_refuses_a_removal() {
@@ -511,13 +476,6 @@ fn node_that_lacks_a_group_refuses_a_removal() {
         let progress = request_at(&service, 2, &removal(4)).await.expect("it is allowed");
         assert!(progress.groups.iter().flatten().any(|part| part.group == "right.1-of-1"));
     });
-}
-
-#[test]
-#[should_panic(expected = "it is refused")]
-fn removal_at_a_node_that_lacks_a_group_would_miss_it() {
-    KnownBug::put_back(Some(KnownBug::ChangeMissesGroup));
-    node_that_lacks_a_group_refuses_a_removal();
 }
 
 // Goal: a family that no node has hosted during a replacement follows it when that is repeated.
@@ -568,13 +526,6 @@ fn remove_all_at_once(groups: u64) {
     });
 }
 
-#[test]
-#[should_panic(expected = "the groups keep different nodes")]
-fn simultaneous_removals_would_split_the_groups() {
-    KnownBug::put_back(Some(KnownBug::ChangesTakeNoTurns));
-    simultaneous_removals_take_turns();
-}
-
 // Goal: a voter that `phase1` and `phase2` do not allow is refused before it becomes a learner.
 #[test]
 fn voter_that_does_not_fit_the_quorums_is_refused() {
@@ -604,13 +555,6 @@ fn healthy_replica_stays_beside_a_diverged_one() {
     });
 }
 
-#[test]
-#[should_panic(expected = "one healthy replica is left")]
-fn diverged_replica_would_count_for_the_margin() {
-    KnownBug::put_back(Some(KnownBug::StoppedReplicaCounts));
-    healthy_replica_stays_beside_a_diverged_one();
-}
-
 // Goal: a node whose disk stalls is not taken for a healthy one, although it answers its peers.
 // Method: Multi-Paxos, whose roles do not notice a stall themselves.
 #[test]
@@ -637,13 +581,6 @@ fn healthy_node_stays_beside_a_stalled_disk() {
     });
 }
 
-#[test]
-#[should_panic(expected = "one healthy disk is left")]
-fn stalled_disk_would_count_for_the_margin() {
-    KnownBug::put_back(Some(KnownBug::StalledDiskCounts));
-    healthy_node_stays_beside_a_stalled_disk();
-}
-
 // Goal: a stalled disk does not count for the margin although no group has written to it.
 #[test]
 fn stall_of_an_idle_disk_is_found() {
@@ -660,13 +597,6 @@ fn stall_of_an_idle_disk_is_found() {
         sleep(Duration::from_secs(60)).await;
         preview(service, removal(2)).await.expect("the disk has recovered");
     });
-}
-
-#[test]
-#[should_panic(expected = "one healthy disk is left")]
-fn stall_of_an_idle_disk_would_be_missed() {
-    KnownBug::put_back(Some(KnownBug::IdleDiskUnprobed));
-    stall_of_an_idle_disk_is_found();
 }
 
 // Goal: a node that joins does not take an early state of the directory for the current one. Its
@@ -704,13 +634,6 @@ fn read_directory_during_join(pause: Duration, sync_delay: Duration) {
         let state = state.expect("the node runs");
         assert!(state.regions().has_family(FAMILIES[0]), "the directory lacks a family");
     });
-}
-
-#[test]
-#[should_panic(expected = "the directory lacks a family")]
-fn joining_node_would_read_an_old_directory() {
-    KnownBug::put_back(Some(KnownBug::OldDirectoryIsCurrent));
-    joining_node_reads_the_current_directory();
 }
 
 // Goal: a refusal is final, also if its node has just joined and does not know the groups' versions.
@@ -762,11 +685,4 @@ fn restarted_node_knows_the_members_once_it_has_caught_up() {
             }
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "shows its first members")]
-fn restarted_node_would_show_its_first_members() {
-    KnownBug::put_back(Some(KnownBug::MembersKnownLate));
-    restarted_node_knows_the_members_once_it_has_caught_up();
 }

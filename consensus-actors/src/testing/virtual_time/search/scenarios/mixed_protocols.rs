@@ -6,10 +6,7 @@ use consensus_actors::{eventual::Counter, prelude::*};
 use tokio::time::sleep;
 
 use super::lean::on_three_nodes;
-use crate::{
-    base::known_bugs::KnownBug, config::protocols::Protocol,
-    testing::virtual_time::search::service::Service,
-};
+use crate::{config::protocols::Protocol, testing::virtual_time::search::service::Service};
 
 /// A state that every protocol can replicate.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -78,11 +75,4 @@ fn minority_that_hosts_the_group_last_serves_nothing() {
             service.reconfigure(3, |_| {}).await;
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "both sides serve")]
-fn both_sides_serve_if_eventual_nodes_are_not_kept_apart() {
-    KnownBug::put_back(Some(KnownBug::EventualNodeVotesForLog));
-    check_only_majority_serves(Protocol::Raft, Protocol::Eventual);
 }

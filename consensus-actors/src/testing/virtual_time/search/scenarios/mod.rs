@@ -51,7 +51,6 @@ use super::{
 };
 use crate::{
     answers::RegionList,
-    base::known_bugs::KnownBug,
     config::{
         protocols::Protocol,
         sharding::{Sharding, group_of},
@@ -346,16 +345,6 @@ fn replace_leader_of_directory(protocol: Protocol, after: Duration) {
 fn running_leader_of_the_directory_is_replaced() {
     for protocol in [Protocol::Raft, Protocol::EPaxos, Protocol::Pbft] {
         replace_leader_of_directory(protocol, Duration::from_secs(3));
-    }
-}
-
-#[test]
-#[should_panic(expected = "a change of members")]
-fn replacement_hangs_if_the_removed_node_keeps_leading() {
-    KnownBug::put_back(Some(KnownBug::RemovedNodeLeadsDirectory));
-    // The hang depends on the order of messages, so several moments are tried.
-    for after_ms in (2_000..9_000).step_by(470) {
-        replace_leader_of_directory(Protocol::Pbft, Duration::from_millis(after_ms));
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::{rc::Rc, time::Duration};
 
-use consensus_core::mutants::NodeMutant;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::run;
@@ -101,13 +100,6 @@ fn slow_answers_are_sent_once() {
     });
 }
 
-#[test]
-#[should_panic(expected = "after slow answers")]
-fn copies_of_slow_answers_would_fill_the_link() {
-    KnownBug::put_back(Some(KnownBug::SilentNodeGetsRepeats));
-    slow_answers_are_sent_once();
-}
-
 // Goal: disks that become slow and erratic are not taken for an overload.
 #[test]
 fn slow_disks_refuse_nothing() {
@@ -118,24 +110,10 @@ fn slow_disks_refuse_nothing() {
     }
 }
 
-#[test]
-#[should_panic(expected = "with slow disks")]
-fn slow_disks_would_pass_for_overload() {
-    KnownBug::put_back(Some(KnownBug::SyncTimeUnreported));
-    slow_disks_refuse_nothing();
-}
-
 // Goal: the waiting transactions of a job that has ended keep no other caller out.
 #[test]
 fn abandoned_transactions_leave() {
     on_slow_cluster(async |service| fairness::check_abandoned(service).await);
-}
-
-#[test]
-#[should_panic(expected = "callers that have left")]
-fn abandoned_transactions_would_run() {
-    KnownBug::put_back(Some(KnownBug::AbandonedTransactionRuns));
-    abandoned_transactions_leave();
 }
 
 // Goal: other protocols keep the rate too, because their groups take turns on a link.
@@ -147,13 +125,6 @@ fn soak_other_protocols_keep_their_rate() {
         let plan = Plan { protocol, groups, ..Bottlenecks::USUAL.plan() };
         with_plan(plan, async |service| rates::check(service, Load::Commands).await);
     }
-}
-
-#[test]
-#[should_panic(expected = "the end of a transaction takes")]
-fn soak_one_group_would_flood_a_link() {
-    KnownBug::put_back(Some(KnownBug::GroupFloodsLink));
-    soak_other_protocols_keep_their_rate();
 }
 
 // Goal: commands to one key keep their order while locks on it move them between lanes.
@@ -208,24 +179,10 @@ fn busy_key_is_read() {
     on_slow_cluster(async |service| fairness::check_reads(service).await);
 }
 
-#[test]
-#[should_panic(expected = "starves")]
-fn query_would_starve() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::ReadMissesGap)));
-    busy_key_is_read();
-}
-
 // Goal: transactions that change or read twelve busy keys commit, and small ones go on meanwhile.
 #[test]
 fn payout_gets_its_turn() {
     on_slow_cluster(async |service| fairness::check_payout(service).await);
-}
-
-#[test]
-#[should_panic(expected = "starves")]
-fn payout_would_starve() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::NoReservations)));
-    payout_gets_its_turn();
 }
 
 // Goal: they do so under EPaxos too, although each node proposes entries.
@@ -235,24 +192,10 @@ fn payout_gets_its_turn_without_a_leader() {
     with_plan(plan, async |service| fairness::check_payout(service).await);
 }
 
-#[test]
-#[should_panic(expected = "payout")]
-fn payout_would_starve_without_an_arbiter() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::NoArbiter)));
-    payout_gets_its_turn_without_a_leader();
-}
-
 // Goal: a repeat waits for an attempt that makes progress, and overtakes one that hangs.
 #[test]
 fn repeat_joins_its_attempt() {
     on_slow_cluster(async |service| fairness::check_repeats(service).await);
-}
-
-#[test]
-#[should_panic(expected = "a repeat overtakes an attempt that makes progress")]
-fn repeat_would_overtake() {
-    KnownBug::put_back(Some(KnownBug::RepeatAlwaysOvertakes));
-    repeat_joins_its_attempt();
 }
 
 // Goal: transfers in a row are as quick if they pay one account as if they pay different ones.
@@ -274,13 +217,6 @@ fn transfer_follows_its_predecessor() {
         let same = time_of("second", 1).await;
         assert!(same < different * 11 / 10, "one payee takes {same:?} instead of {different:?}");
     });
-}
-
-#[test]
-#[should_panic(expected = "one payee takes")]
-fn transfer_would_conflict_with_its_predecessor() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::FinishUnnoted)));
-    transfer_follows_its_predecessor();
 }
 
 // Goal: what hangs delays only the work that needs it.

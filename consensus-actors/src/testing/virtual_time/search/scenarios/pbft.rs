@@ -18,7 +18,6 @@ use tokio::time::sleep;
 
 use super::{lean::add_name, run, settings::doctor};
 use crate::{
-    base::known_bugs::KnownBug,
     config::protocols::Protocol,
     net::keys::{
         Keys,
@@ -88,13 +87,6 @@ fn restart_keeps_the_approval_of_a_quorum() {
     });
 }
 
-#[test]
-#[should_panic(expected = "the approval is taken back")]
-fn restart_would_take_an_approval_back() {
-    KnownBug::put_back(Some(KnownBug::RestartApprovesUnchecked));
-    restart_keeps_the_approval_of_a_quorum();
-}
-
 // Goal: the owners can leave a file without a quorum by restarts alone.
 #[test]
 fn restart_leaves_a_file_without_a_quorum() {
@@ -144,13 +136,6 @@ fn remote_client_is_served_after_the_clocks_were_ahead() {
             assert_eq!(standing.length, name);
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "the client is served")]
-fn requests_of_a_remote_client_would_seem_expired() {
-    KnownBug::put_back(Some(KnownBug::LogTimeUnreported));
-    remote_client_is_served_after_the_clocks_were_ahead();
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Deterministic)]

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use consensus_core::{
     GroupId, WallTime,
-    mutants::NodeMutant,
+    replica::Mutant,
     transaction::{Call, TransactionCommand, TransactionId, TransactionKey},
 };
 
@@ -57,7 +57,7 @@ fn replicas_without_a_leader_are_repaired() {
 #[test]
 #[should_panic(expected = "no replica sees a difference")]
 fn difference_would_go_unnoticed_without_a_comparison() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::UpdateNotCompared)));
+    KnownBug::put_back(Some(KnownBug::OfCore(Mutant::UpdateNotCompared)));
     run(on_disk(), async |service, _| update(&service, 1).await);
 }
 
@@ -113,13 +113,6 @@ fn single_state_is_repaired() {
     });
 }
 
-#[test]
-#[should_panic(expected = "no snapshot of the repaired state")]
-fn repair_would_depend_on_the_log_without_a_snapshot() {
-    KnownBug::put_back(Some(KnownBug::RepairTakesNoSnapshot));
-    single_state_is_repaired();
-}
-
 /// Returns each table with the commands that make it differ, once the states do.
 fn ways_to_spread() -> [(&'static str, Vec<Bytes>); 5] {
     let id = TransactionId(1);
@@ -169,13 +162,6 @@ fn repair_is_refused_if_tables_differ() {
     }
 }
 
-#[test]
-#[should_panic(expected = "the repair goes on")]
-fn repair_would_go_on_without_a_look_at_the_tables() {
-    KnownBug::put_back(Some(KnownBug::RepairIgnoresTables));
-    repair_is_refused_if_tables_differ();
-}
-
 // Goal: a repair that cannot vouch for all replicas is refused.
 #[test]
 fn repair_needs_all_members_with_one_release() {
@@ -222,11 +208,4 @@ fn repair_needs_all_regions() {
         split(&host).await;
         check_whole_family(&only_root).await.expect_err("a region is left out");
     });
-}
-
-#[test]
-#[should_panic(expected = "a region is left out")]
-fn repair_would_miss_a_region_without_a_check() {
-    KnownBug::put_back(Some(KnownBug::RepairMissesRegion));
-    repair_needs_all_regions();
 }

@@ -10,7 +10,6 @@ use super::{
     run,
 };
 use crate::{
-    base::known_bugs::KnownBug,
     config::protocols::Protocol,
     group::calls::call::Call,
     node::{backup::restore::restore, membership::request::MemberRole, seed::format::Reader},
@@ -156,13 +155,6 @@ fn late_group_continues_its_numbers_under_pbft() {
     check_numbers_of_late_group(Plan { protocol: Protocol::Pbft, ..Plan::lean(4) });
 }
 
-#[test]
-#[should_panic(expected = "the numbers fall")]
-fn numbers_fall_if_late_group_begins_at_zero() {
-    KnownBug::put_back(Some(KnownBug::LateGroupBeginsAtZero));
-    check_numbers_of_late_group(Plan::lean(3));
-}
-
 async fn pay_once(service: &Service, node: u64) -> SagaId {
     let sagas = service.await_host(node).await.sagas();
     let start = async || sagas.start_once("payment", EmptySaga).await.map_err(|e| e.to_string());
@@ -188,13 +180,6 @@ fn renamed_cluster_knows_its_sagas() {
     });
 }
 
-#[test]
-#[should_panic(expected = "the saga runs twice")]
-fn saga_runs_twice_if_renamed_cluster_forgets_it() {
-    KnownBug::put_back(Some(KnownBug::RenamedClusterForgetsSagas));
-    renamed_cluster_knows_its_sagas();
-}
-
 // Goal: a running cluster outlasts a trial restore on one of its three machines. Its last node
 // yields when the restored cluster has the second machine too.
 #[test]
@@ -207,13 +192,6 @@ fn running_node_yields_only_to_a_majority() {
         replace_machine(&old, 2, heirs[1]).await;
         assert_yields(&old, 1);
     });
-}
-
-#[test]
-#[should_panic(expected = "the old node serves")]
-fn running_node_serves_if_it_never_yields() {
-    KnownBug::put_back(Some(KnownBug::RunningNodeNeverYields));
-    running_node_yields_only_to_a_majority();
 }
 
 // Goal: a node that has joined a restored cluster yields to the next restore when it comes back.
@@ -230,13 +208,6 @@ fn joined_node_yields_to_a_later_restore() {
         sleep(Duration::from_secs(5)).await;
         assert_yields(&old, joined);
     });
-}
-
-#[test]
-#[should_panic(expected = "the old node serves")]
-fn joined_node_serves_if_it_ignores_the_restore() {
-    KnownBug::put_back(Some(KnownBug::JoinedNodeIgnoresRestore));
-    joined_node_yields_to_a_later_restore();
 }
 
 // Goal: a process whose machine was reset to a snapshot with its memory takes no further part, even
@@ -263,11 +234,4 @@ fn resumed_machine_is_excluded() {
             service.bring_back(resumed).await;
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "the resumed node serves")]
-fn resumed_machine_serves_if_only_its_process_counts() {
-    KnownBug::put_back(Some(KnownBug::ResumedProcessAccepted));
-    resumed_machine_is_excluded();
 }

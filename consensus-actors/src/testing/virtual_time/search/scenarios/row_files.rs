@@ -7,13 +7,12 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{
     GroupId, Outcome,
     client::{Admin, Ask},
-    mutants::NodeMutant,
 };
 use tokio::time::{sleep, timeout};
 
 use super::run;
 use crate::{
-    base::{error::Code, known_bugs::KnownBug},
+    base::error::Code,
     config::{protocols::Protocol, sharding::Sharding},
     group::{calls::call::Call, hosted::Group},
     node::health::{readiness::unready_reason, status::describe_node},
@@ -107,13 +106,6 @@ fn leader_that_hangs_steps_aside() {
     }
 }
 
-#[test]
-#[should_panic(expected = "a caller hangs too")]
-fn hang_would_go_unnoticed() {
-    KnownBug::put_back(Some(KnownBug::HangUnnoticed));
-    leader_that_hangs_steps_aside();
-}
-
 // Goal: while one replica hangs, the driver is told to keep all leaders off that node's disk.
 #[test]
 fn hanging_disk_takes_no_leaders() {
@@ -140,13 +132,6 @@ fn hanging_disk_takes_no_leaders() {
     });
 }
 
-#[test]
-#[should_panic(expected = "the hanging disk is offered to leaders")]
-fn hanging_disk_would_take_leaders() {
-    KnownBug::put_back(Some(KnownBug::HangingDiskTakesLeaders));
-    hanging_disk_takes_no_leaders();
-}
-
 // Goal: a checkpoint that becomes due during another one follows at once, not at the next review.
 #[test]
 fn checkpoints_follow_each_other() {
@@ -165,13 +150,6 @@ fn checkpoints_follow_each_other() {
             second.expect("a request is ignored").expect("the disk works");
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "a request is ignored")]
-fn checkpoint_would_wait_for_the_review() {
-    KnownBug::put_back(Some(KnownBug::RequestOvertakesReport));
-    checkpoints_follow_each_other();
 }
 
 // Goal: a file of another data directory is neither served nor changed, and the right one is used
@@ -198,13 +176,6 @@ fn foreign_file_is_refused() {
         disk.overwrite(&path, 0, &own);
         take_checkpoint(&service, 1).await;
     });
-}
-
-#[test]
-#[should_panic(expected = "a foreign file is served")]
-fn foreign_file_would_be_served() {
-    KnownBug::put_back(Some(KnownBug::ForeignRowsServed));
-    foreign_file_is_refused();
 }
 
 // Goal: files keep format 1 while a node may go back, and are converted once all are updated.
@@ -242,13 +213,6 @@ fn format_changes_after_the_update() {
     });
 }
 
-#[test]
-#[should_panic(expected = "there is no way back")]
-fn format_would_change_too_early() {
-    KnownBug::put_back(Some(KnownBug::ChainedBeforeRaise));
-    format_changes_after_the_update();
-}
-
 // Goal: a node that has missed a few checkpoints of a region catches up from the log.
 #[test]
 fn short_absence_needs_no_copy() {
@@ -272,13 +236,6 @@ fn short_absence_needs_no_copy() {
             }
         });
     }
-}
-
-#[test]
-#[should_panic(expected = "the whole region is copied")]
-fn short_absence_would_need_a_copy() {
-    KnownBug::put_back(Some(KnownBug::TailOfRegionInMemory));
-    short_absence_needs_no_copy();
 }
 
 // Goal: a leader with a full disk steps aside, although it cannot write the copy that a peer needs.
@@ -314,13 +271,6 @@ fn full_leader_leaves_the_copy_to_its_successor() {
     }
 }
 
-#[test]
-#[should_panic(expected = "a command beside a full disk")]
-fn full_leader_would_wait_for_its_own_copy() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::FullLeaderStays)));
-    full_leader_leaves_the_copy_to_its_successor();
-}
-
 // Goal: a snapshot that could not be received is reported only until the log has brought as much.
 #[test]
 fn failed_copy_is_forgotten_after_catching_up() {
@@ -350,13 +300,6 @@ fn failed_export_is_forgotten_when_no_peer_asks() {
     });
 }
 
-#[test]
-#[should_panic(expected = "the failure is still reported")]
-fn failed_export_would_be_reported_without_a_need() {
-    KnownBug::put_back(Some(KnownBug::UnneededExportReported));
-    failed_export_is_forgotten_when_no_peer_asks();
-}
-
 // Goal: a converting update waits at each node until that node can answer lookups.
 #[test]
 fn readiness_waits_for_indexes() {
@@ -378,11 +321,4 @@ fn readiness_waits_for_indexes() {
         let unbuilt = group.log.replica().ask(|host| host.replica().unbuilt_indexes()).await;
         assert_eq!(unbuilt, Some(Vec::new()), "a ready node refuses lookups");
     });
-}
-
-#[test]
-#[should_panic(expected = "a ready node refuses lookups")]
-fn node_would_be_ready_without_its_indexes() {
-    KnownBug::put_back(Some(KnownBug::ReadyBeforeReindexing));
-    readiness_waits_for_indexes();
 }

@@ -66,13 +66,6 @@ fn own_quorums_would_split_the_group() {
     dropped_quorums_split_no_group();
 }
 
-#[test]
-#[should_panic(expected = "callers see two different lists")]
-fn forgotten_phase1_would_split_the_group() {
-    KnownBug::put_back(Some(KnownBug::FirstPhase1Forgotten));
-    dropped_quorums_split_no_group();
-}
-
 // Goal: `doctor` names a node that has lost its settings, until it has them again.
 #[test]
 fn doctor_reports_dropped_settings() {
@@ -161,14 +154,6 @@ fn shorter_election_timeout_breaks_no_lease() {
     }
 }
 
-// Goal: the scenario above finds its bug.
-#[test]
-#[should_panic(expected = "notes, and had")]
-fn forgotten_promise_would_break_a_lease() {
-    KnownBug::put_back(Some(KnownBug::LongerPromiseForgotten));
-    shorter_election_timeout_breaks_no_lease();
-}
-
 // Goal: new nodes with different `peers` do not form two clusters, and `doctor` says why.
 #[test]
 fn nodes_with_other_founders_refuse_each_other() {
@@ -186,14 +171,6 @@ fn nodes_with_other_founders_refuse_each_other() {
         let findings = doctor(&service, 2).await;
         assert!(findings.contains("n2 began with the nodes n2, n3, n4, and n4 with"), "{findings}");
     });
-}
-
-// Goal: the scenario above finds its bug.
-#[test]
-#[should_panic(expected = "they work together")]
-fn unchecked_founders_would_work_together() {
-    KnownBug::put_back(Some(KnownBug::OtherFoundersAccepted));
-    nodes_with_other_founders_refuse_each_other();
 }
 
 // Goal: a node that could not vote on decisions is unfit to join.

@@ -5,14 +5,13 @@ use std::{rc::Rc, time::Duration};
 use consensus_core::{
     GroupId, WallTime,
     client::{Admin, Ask},
-    mutants::NodeMutant,
     transaction::{Call, Decision, TransactionCommand, TransactionId},
 };
 use tokio::time::sleep;
 
 use super::run;
 use crate::{
-    base::{known_bugs::KnownBug, sync::lock},
+    base::sync::lock,
     config::sharding::Sharding,
     testing::virtual_time::search::{
         callers::account,
@@ -67,21 +66,6 @@ fn sinks_that_report_back_empty_full_outboxes() {
     });
 }
 
-// Goal: the scenario above finds its bugs.
-#[test]
-#[should_panic(expected = "the booking of all payments takes over")]
-fn refused_calls_of_sinks_would_deadlock() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::FullOutboxRefusesSink)));
-    sinks_that_report_back_empty_full_outboxes();
-}
-
-#[test]
-#[should_panic(expected = "the booking of all payments takes over")]
-fn refused_transactions_of_sinks_would_deadlock() {
-    KnownBug::put_back(Some(KnownBug::TransactionOfSinkRefused));
-    sinks_that_report_back_empty_full_outboxes();
-}
-
 // Goal: `doctor` tells an outage of the provider from a callback that the outbox refuses.
 #[test]
 fn doctor_names_the_cycle_of_a_sink() {
@@ -126,21 +110,6 @@ fn sinks_work_across_an_update() {
     });
 }
 
-// Goal: the scenario above finds its bugs.
-#[test]
-#[should_panic(expected = "the booking of all payments takes over")]
-fn early_mark_would_stop_the_calls_of_sinks() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::SinkCallMarkedEarly)));
-    sinks_work_across_an_update();
-}
-
-#[test]
-#[should_panic(expected = "a charge cannot be booked")]
-fn sink_would_charge_before_it_can_reply() {
-    KnownBug::put_back(Some(KnownBug::SinkCalledInVain));
-    sinks_work_across_an_update();
-}
-
 // Goal: a reply outlasts a lock that is longer than a call's deadline. The sink gets neither that
 // message again nor the next one meanwhile.
 // Method: the lock is that of a transaction whose home does not exist.
@@ -181,14 +150,6 @@ fn reply_of_a_sink_outlasts_a_long_lock() {
         send(TransactionCommand::Finish { id, decision: Decision::Abort }).await;
         await_books(&service).await;
     });
-}
-
-// Goal: the scenario above finds its bug.
-#[test]
-#[should_panic(expected = "the sink goes on without its reply")]
-fn acknowledgement_would_lose_the_reply_of_a_sink() {
-    KnownBug::put_back(Some(KnownBug::FailedReplyAcknowledged));
-    reply_of_a_sink_outlasts_a_long_lock();
 }
 
 // Goal: each reply counts once in a family on disk whose key moves while the sink works, and again

@@ -7,7 +7,6 @@ use tokio::time::sleep;
 
 use super::run;
 use crate::{
-    base::known_bugs::KnownBug,
     config::sharding::Sharding,
     testing::virtual_time::{
         machines::client_machine,
@@ -58,14 +57,6 @@ fn token_stays_valid_on_a_node_that_has_missed_a_split() {
     });
 }
 
-// Goal: the scenario above finds its bug.
-#[test]
-#[should_panic(expected = "a valid token is refused")]
-fn outdated_routes_would_refuse_a_valid_token() {
-    KnownBug::put_back(Some(KnownBug::OutdatedRoutesRefuseToken));
-    token_stays_valid_on_a_node_that_has_missed_a_split();
-}
-
 // Goal: without leases, a lease read is refused also if it is sent again with new routes.
 // Method: the routes of an idle client expire once it knows about a split.
 #[test]
@@ -83,13 +74,6 @@ fn repeated_lease_read_keeps_its_level() {
         let refusal = on_client.end().lease().await.expect_err("leases are off");
         assert_eq!(refusal.code(), Code::NoLeases);
     });
-}
-
-#[test]
-#[should_panic(expected = "leases are off")]
-fn repeated_lease_read_would_be_answered() {
-    KnownBug::put_back(Some(KnownBug::RepeatDropsLeaseLevel));
-    repeated_lease_read_keeps_its_level();
 }
 
 // Goal: a family that was never split refuses the token of another family.
@@ -119,11 +103,4 @@ fn scan_of_many_groups_is_linearizable() {
             assert!(sold.is_err() || page.items.contains(&shop(number)), "a scan misses a write");
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "a scan misses a write")]
-fn unconfirmed_scan_would_miss_a_write() {
-    KnownBug::put_back(Some(KnownBug::PartsConfirmThemselves));
-    scan_of_many_groups_is_linearizable();
 }

@@ -9,7 +9,6 @@ use consensus_actors::{Code, eventual::LastWrite, prelude::*};
 use consensus_core::{
     WallTime,
     divergence::Verdict,
-    mutants::NodeMutant,
     transaction::{Call, TransactionCommand, TransactionId},
 };
 use tokio::time::sleep;
@@ -17,7 +16,6 @@ use tokio::time::sleep;
 use super::run;
 use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
-    base::known_bugs::KnownBug,
     config::protocols::Protocol,
     node::{
         health::diagnosis,
@@ -177,13 +175,6 @@ fn late_group_knows_the_releases_of_its_peers() {
     });
 }
 
-#[test]
-#[should_panic(expected = "does not know the release")]
-fn late_group_would_miss_the_releases_of_its_peers() {
-    KnownBug::put_back(Some(KnownBug::EarlyReleaseDropped));
-    late_group_knows_the_releases_of_its_peers();
-}
-
 // Goal: nodes learn each other's releases although the reports are lost and no connection ends.
 // Method: all frames are lost while the nodes host a group, for too short a time to be noticed.
 #[test]
@@ -202,13 +193,6 @@ fn lost_reports_of_releases_are_repeated() {
             eventually("the reports", async || check_releases(&host)).await;
         }
     });
-}
-
-#[test]
-#[should_panic(expected = "does not know the release")]
-fn lost_reports_of_releases_would_stay_unknown() {
-    KnownBug::put_back(Some(KnownBug::ReleaseNotRepeated));
-    lost_reports_of_releases_are_repeated();
 }
 
 // Goal: `doctor` names each new field that a command or a transaction has written to in vain.
@@ -256,13 +240,6 @@ fn nested_field_is_compared_at_the_switch() {
     });
 }
 
-#[test]
-#[should_panic(expected = "no replica sees a difference")]
-fn nested_field_would_go_unnoticed() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::OnlyConversionCompared)));
-    nested_field_is_compared_at_the_switch();
-}
-
 // Goal: after `snapshot save`, a new release applies no earlier command again, even after a crash.
 #[test]
 fn saved_snapshot_is_used_after_a_crash() {
@@ -300,13 +277,6 @@ fn saved_snapshot_is_used_after_a_crash() {
             assert_eq!(verdict, Verdict::Agrees, "the new release has applied a command again");
         });
     }
-}
-
-#[test]
-#[should_panic(expected = "applied a command again")]
-fn saved_snapshot_would_be_passed_over() {
-    KnownBug::put_back(Some(KnownBug::SnapshotAnsweredUnrecorded));
-    saved_snapshot_is_used_after_a_crash();
 }
 
 /// Updates all nodes to a release that converts the meters, once those have paused for a change.
@@ -419,13 +389,6 @@ fn dropped_group_leaves_the_journal_and_returns() {
     });
 }
 
-#[test]
-#[should_panic(expected = "keeps growing")]
-fn dropped_group_would_keep_the_journal() {
-    KnownBug::put_back(Some(KnownBug::UnhostedGroupKeepsJournal));
-    dropped_group_leaves_the_journal_and_returns();
-}
-
 /// A release of [`Page`] in which the visits are no counter.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(name = "Page", protocol = eventual, keyed = String)]
@@ -464,11 +427,4 @@ fn retyped_field_is_refused() {
         service.reconfigure(1, |_| {}).await;
         assert_eq!(on_node(&service, 1, visit).await.expect("the node serves"), 2);
     });
-}
-
-#[test]
-#[should_panic(expected = "the visits are hidden")]
-fn retyped_field_would_hide_its_data() {
-    KnownBug::put_back(Some(KnownBug::FieldTypesForgotten));
-    retyped_field_is_refused();
 }

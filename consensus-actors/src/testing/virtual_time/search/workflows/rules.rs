@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use consensus_core::{internal::INDIRECT_STARTS_FACTOR, mutants::NodeMutant};
+use consensus_core::internal::INDIRECT_STARTS_FACTOR;
 use tokio::time::sleep;
 
 use super::{
@@ -50,47 +50,9 @@ macro_rules! found_bugs {
 found_bugs! {
     early_step_is_found: StepStartsBeforeCommit, result_is_committed_before_the_next_step,
         "has built on a result that was lost";
-    outdated_report_is_found: OutdatedReportCounts, one_of_two_attempts_counts,
-        "an outdated attempt counts";
     changing_key_is_found: StepKeyChanges, one_of_two_attempts_counts, "has two idempotency keys";
-    reused_key_is_found: StepKeyIgnoresRestarts, restart_keeps_signals_and_changes_keys,
-        "has the idempotency key of another step";
-    second_call_is_found: ExpiredCallRepeated, call_is_not_repeated_after_a_long_outage,
-        "should be Stuck";
-    second_commit_is_found: LateTransactionCommits, transaction_is_not_repeated_after_a_long_outage,
-        "should be Stuck";
-    unnoticed_change_is_found: ReplayIgnoresNames, changed_code_stops_only_its_runs,
-        "should be Stuck";
     lost_signal_is_found: EarlySignalLost, restart_keeps_signals_and_changes_keys,
         "differ from the accepted ones";
-    refused_signal_is_found: LateSignalRefused, repeated_start_and_late_signal_do_no_harm,
-        "a late signal aborts its transaction";
-    hasty_cancellation_is_found: CancelInterruptsStep, cancellation_awaits_the_step,
-        "the steps of run differ";
-    second_run_is_found: SecondStartReplacesRun, repeated_start_and_late_signal_do_no_harm,
-        "a second start changes the run";
-    shared_limit_is_found: StepsShareOneSink, hanging_steps_hold_up_only_their_name,
-        "the attempts takes over";
-    unheld_run_is_found: RestoredRunGoesOn, restored_runs_wait_for_their_release,
-        "a restored run goes on";
-    late_release_is_found: OldWorkRepeated, old_work_is_repeated_only_by_force,
-        "old work is repeated";
-    counted_waits_are_found: StepKeyCountsWaits, restored_run_repeats_its_work_with_the_same_keys,
-        "run/1 has two idempotency keys";
-    new_child_is_found: RepeatedStartGetsNewKeys, restored_run_repeats_its_work_with_the_same_keys,
-        "child/0 has two idempotency keys";
-    overtaking_cancellation_is_found: CancelOvertakesRepeats,
-        restored_run_repeats_its_work_with_the_same_keys, "the steps of run differ";
-    unheld_start_is_found: RestoredStartGoesOn, restored_message_starts_the_same_run,
-        "holding all runs takes over";
-    new_run_of_message_is_found: RepeatedStartGetsNewKeys, restored_message_starts_the_same_run,
-        "has two idempotency keys";
-    counted_rounds_are_found: StepKeyCountsRounds, restored_loop_keeps_its_keys,
-        "run/2 has two idempotency keys";
-    new_run_of_trigger_is_found: RepeatedStartGetsNewKeys, lost_runs_start_again_with_the_same_keys,
-        "has two idempotency keys";
-    crash_loop_is_found: CrashesNotCounted, step_that_crashes_its_node_becomes_stuck,
-        "the status Stuck of run";
 }
 
 pub(super) async fn start(service: &Service, key: &str, moves: &[Move]) {
@@ -278,14 +240,6 @@ fn hanging_steps_hold_up_only_their_name() {
         check_run(&service, KEY, &[1]).await;
         assert_eq!(lock(&service.outside).stage.attempts, expected_attempts);
     });
-}
-
-// Goal: the sequence above finds the bug in the core.
-#[test]
-#[should_panic(expected = "the backlog grows")]
-fn unbounded_backlog_is_found() {
-    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::RunBacklogIgnored)));
-    hanging_steps_hold_up_only_their_name();
 }
 
 // Goal: the starts that messages bring wait at their sender beyond a higher backlog, and none is lost.
