@@ -452,7 +452,6 @@ pub(crate) struct KeyReport {
 pub(crate) struct Peer {
     pub(crate) id: u64,
     pub(crate) clock_offset_ms: Option<i64>,
-    pub(crate) is_older: bool,
     /// The node that relays the connection to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) relay: Option<u64>,

@@ -18,7 +18,7 @@ pub use crate::{
 pub use crate::{
     base::{
         clocks, codec,
-        interface::{Argument, Form, Interface, Operation},
+        interface::{Argument, Interface, Operation},
         msgpack, phi_accrual, table,
         time::{Time, WallTime},
     },

@@ -23,7 +23,7 @@ pub use crate::{
             byzantine_config::withhold_approval,
             checkpoints::is_checkpoint_disputed,
             key_history::next_keyring,
-            log_time::{VOUCHED_TIME_FROM, log_time_of, report_log_time},
+            log_time::{log_time_of, report_log_time},
         },
         regions::invariants::{check_map, check_round},
         tail::{HasTail, Tail},
@@ -39,7 +39,7 @@ pub use crate::{
             runs::{
                 has_former_run_rules, keep_dead_letter, refuse_as_busy, send_ticket, trigger_of,
             },
-            sinks::{INDIRECT_STARTS_FACTOR, SINK_REPLIES_FROM, SinkLimits},
+            sinks::{INDIRECT_STARTS_FACTOR, SinkLimits},
         },
         history::{
             AddedField, Additions, Authority, Build, Builds, Claim, Description, Entropy, Replayed,
@@ -51,7 +51,7 @@ pub use crate::{
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
             keyed_commands::{UNTIL_DONE, repeats_until_done},
-            repair::{REPAIRS_FROM, RepairStep},
+            repair::RepairStep,
             stored::{
                 head::deleted_bytes,
                 prediction::{rows_of_call, rows_of_entry},
@@ -65,7 +65,7 @@ pub use crate::{
         transaction::{
             invariants::check_coordinator,
             key::yielding,
-            scope::{KeptReplies, KeyTask, SCOPES_FROM, scoped_key},
+            scope::{KeptReplies, KeyTask, scoped_key},
         },
         undo::is_error_of_result,
     },

@@ -8,7 +8,6 @@ use consensus_core::{
     GroupId,
     client::Ask,
     effects::{EffectCommand, Item},
-    internal::SINK_REPLIES_FROM,
     server::{Delivery, Receiver},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -64,7 +63,6 @@ pub(super) struct Sender {
     /// The group itself, or the root of a region.
     pub(super) root: GroupId,
     pub(super) kind: &'static HostedType,
-    pub(super) framework_version: u32,
     /// Another process may have begun to deliver the messages up to this revision.
     pub(super) inherited_up_to: u64,
 }
@@ -151,10 +149,6 @@ impl Sender {
                 self.kind.name
             );
             return Err(Error::new(Code::Config, message));
-        }
-        if self.framework_version < SINK_REPLIES_FROM {
-            let message = "a member runs a release in which sinks cannot reply; update all nodes";
-            return Err(Error::new(Code::NotYet, message));
         }
         Ok(())
     }

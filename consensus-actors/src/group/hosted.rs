@@ -15,7 +15,6 @@ use consensus_core::{
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
     divergence::{Report, StateDigest},
-    effects::EFFECTS_FROM,
     eventual::{Machine, SessionToken},
     index::{Definition, KEY_ORDER},
     replica::{AnyState, GroupCommand, StateType},
@@ -325,12 +324,7 @@ impl Group {
             .query_call(call)?
             .with_consistency(reading)
             .with_eventual(|eventual| *eventual = options);
-        // A witness asks the leader, whose release may have no cursors.
-        let knows_cursors = || {
-            self.log.status.versions().framework >= EFFECTS_FROM
-                || !self.log.status.membership().is_witness(self.identity.node)
-        };
-        let answer: Answer = if self.kind.event_type.is_some() && knows_cursors() {
+        let answer: Answer = if self.kind.event_type.is_some() {
             Box::pin(async move {
                 let call = call.with_deadline(deadline);
                 let (answer, cursor) = with_cursor(call).await?;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_core::{GroupId, NodeId, decisions::Name, saga::SagaId, transaction::TransactionId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{base::runtime, net::transport::Feature, node::Shared};
+use crate::{base::runtime, node::Shared};
 
 /// Only members can send these. `api/http/rule_tests.rs` says where the program's rule sees each.
 #[derive(Clone, Serialize, Deserialize)]
@@ -26,33 +26,25 @@ pub(crate) enum Question {
     /// Answered with the index and the newest state of the directory. Only for peers that report
     /// such an index.
     Directory,
-    /// Answered with the last error of each saga. Only for peers with [`Feature::SagaErrors`].
+    /// Answered with the last error of each saga.
     SagaErrors { group: String, sagas: Vec<SagaId> },
-    /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
-    /// peers with [`Feature::Epochs`].
+    /// Answered with whether the peer's owner has approved the keyring with this digest.
     HasApproved([u8; 32]),
-    /// Answered with those of the transactions that the peer does not run. Only for peers with
-    /// [`Feature::RunningTransactions`].
+    /// Answered with those of the transactions that the peer does not run.
     NotRunning(Vec<TransactionId>),
-    /// Answered with the members of the peer's groups. It also announces the removal of a node. Only
-    /// for peers with [`Feature::Surveys`].
+    /// Answered with the members of the peer's groups. It also announces the removal of a node.
     Survey { leaving: Option<NodeId> },
-    /// Answered with the changes of members that the peer is making. Only for peers with
-    /// [`Feature::Surveys`].
+    /// Answered with the changes of members that the peer is making.
     AnnouncedChanges,
     /// A request to the peer's replica of a group that knows repairs.
     Repair { group: String, request: RepairRequest },
-    /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for
-    /// peers with [`Feature::Quorums`].
+    /// Answered with the `phase1` with which each of these groups has first run on the peer.
     Phase1(Vec<String>),
-    /// Answered once the peer knows whether its disk stalls. Only for peers with
-    /// [`Feature::Surveys`].
+    /// Answered once the peer knows whether its disk stalls.
     ProbeDisk,
-    /// Begins a step of an erasure, and is answered with its progress. Only for peers with
-    /// [`Feature::Erasure`].
+    /// Begins a step of an erasure, and is answered with its progress.
     Erase(ErasureStep),
-    /// Answered with entries from the peer's spool. This and the next two are only for peers with
-    /// [`Feature::Archives`].
+    /// Answered with entries from the peer's spool.
     Entries(super::backup::entries::Positions),
     /// Answered with the marks of these groups, if all are at these indexes.
     Marks(Vec<(String, consensus_core::Index)>),
@@ -115,27 +107,22 @@ pub(super) fn address() -> GroupId {
     GroupId::named("/questions")
 }
 
-/// Returns the peers that are up, and whose release knows these questions.
+/// Returns the peers that are up.
 pub(crate) fn answering_peers(node: &Shared) -> Vec<NodeId> {
-    let features = &node.identity.features;
-    let detector = &node.identity.failure_detector;
-    let answers = |peer: &NodeId| {
-        detector.is_present(*peer) && features.has(*peer, Feature::Directory) == Some(true)
-    };
-    features.peers().filter(answers).collect()
+    node.identity
+        .greeted
+        .peers()
+        .filter(|peer| node.identity.failure_detector.is_present(*peer))
+        .collect()
 }
 
-/// Asks those of the [`answering_peers`] that know the question, as [`ask_each`] does.
+/// Asks the [`answering_peers`], as [`ask_each`] does.
 pub(crate) async fn ask_peers<A: DeserializeOwned>(
     node: &Shared,
     question: &Question,
     limit: Duration,
 ) -> Vec<(NodeId, A)> {
-    let mut peers = answering_peers(node);
-    if matches!(question, Question::Overview(_)) {
-        peers.retain(|peer| node.identity.features.has(*peer, Feature::Regions) == Some(true));
-    }
-    ask_each(node, peers, question, limit).await
+    ask_each(node, answering_peers(node), question, limit).await
 }
 
 /// Asks all of `peers` at once. Returns the answers that arrive within `limit`.

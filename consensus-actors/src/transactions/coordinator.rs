@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Outcome,
     sorted::{SortedMap, SortedSet},
-    transaction::{BUSY_HOMES_FROM, BusyKeys, FORGET_MAX, TransactionCommand, TransactionId},
+    transaction::{BusyKeys, FORGET_MAX, TransactionCommand, TransactionId},
 };
 use tokio::{
     sync::oneshot,
@@ -296,7 +296,7 @@ impl Coordination {
         let calls = branches.filter_map(|branch| Some((branch.group()?.id, &branch.calls[..])));
         let busy = self.busy_keys.borrow_mut().count(calls)?;
         let info = plan.branches.get(plan.branch_of(busy)?)?.group()?;
-        (info.status.versions().framework >= BUSY_HOMES_FROM).then_some(busy)
+        (info.status.versions().allows_busy_homes()).then_some(busy)
     }
 
     /// Returns whether the last claim at a group has succeeded quickly. If not, the group may be

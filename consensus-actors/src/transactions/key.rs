@@ -1,7 +1,6 @@
 //! The idempotency key of a transaction, and the state to which it may belong.
 
 use bytes::Bytes;
-use consensus_core::internal::SCOPES_FROM;
 use tokio::time::Instant;
 
 use super::branch::{Plan, PlannedCall};
@@ -96,18 +95,9 @@ pub(super) fn are_scopes_known(plan: &Plan, deadline: Instant) -> Result<bool> {
         return Ok(true);
     }
     let mut groups = plan.groups();
-    let Some(group) = groups.find(|group| group.status.versions().framework < SCOPES_FROM) else {
+    let Some(group) = groups.find(|group| !group.status.versions().has_scopes()) else {
         return Ok(true);
     };
-    let members = group.status.release().members;
-    if members.values().flatten().any(|versions| versions.framework < SCOPES_FROM) {
-        let message = format!(
-            "{:?} takes idempotency keys with a scope once all its members run release 0.1.4 or a \
-             later one; update them, and call again",
-            group.name
-        );
-        return Err(Error::new(Code::NotYet, message));
-    }
     if Instant::now() >= deadline {
         let message = format!(
             "this node has not learned yet whether {:?} takes idempotency keys with a scope; start \

@@ -36,9 +36,7 @@ use crate::{
         runtime,
         sync::lock,
     },
-    net::transport::{
-        FailureDetector, Feature, Features, GroupReceiver, Item, Links, ReplyTo, Requests,
-    },
+    net::transport::{FailureDetector, Greeted, GroupReceiver, Item, Links, ReplyTo, Requests},
 };
 
 /// How long a peer may take to answer.
@@ -89,8 +87,7 @@ pub(super) enum Request {
     },
     /// Return the number of groups of a family.
     CountGroups { family: String },
-    /// Answer `Done` if the node runs this attempt, and it makes progress. The node must have
-    /// [`Feature::RunningTransactions`].
+    /// Answer `Done` if the node runs this attempt, and it makes progress.
     MakesProgress(TransactionId),
 }
 
@@ -132,7 +129,7 @@ pub(crate) struct PeerRequests {
     process: u64,
     clock: NodeClock,
     requests: Requests,
-    features: Features,
+    greeted: Greeted,
     failure_detector: FailureDetector,
     responder: Addr<Responder>,
     /// The node that had each participant last.
@@ -149,7 +146,7 @@ impl PeerRequests {
         clock: NodeClock,
         services: &Arc<TransactionServices>,
         links: Links,
-        features: Features,
+        greeted: Greeted,
         failure_detector: FailureDetector,
         first_number: u64,
     ) -> Arc<Self> {
@@ -159,7 +156,7 @@ impl PeerRequests {
             process: first_number,
             clock,
             requests: Requests::new(address(), links, first_number),
-            features,
+            greeted,
             failure_detector,
             responder: runtime::start_actor(responder),
             locations: Mutex::default(),
@@ -215,16 +212,14 @@ impl PeerRequests {
     /// Returns the peers that may have a participant: the one that had it last, then the others.
     fn candidates(&self, participant: &str) -> Vec<NodeId> {
         let last = lock(&self.locations).get(participant).copied();
-        let mut peers: Vec<NodeId> = self.features.peers().collect();
-        peers.retain(|peer| self.can_ask(*peer, Feature::Participants));
+        let mut peers: Vec<NodeId> = self.greeted.peers().collect();
+        peers.retain(|peer| self.can_ask(*peer));
         sorted::sort_by_key(&mut peers, |peer| Some(*peer) != last);
         peers
     }
 
-    fn can_ask(&self, peer: NodeId, feature: Feature) -> bool {
-        peer != self.node
-            && self.features.has(peer, feature) == Some(true)
-            && !self.failure_detector.is_silent(peer)
+    fn can_ask(&self, peer: NodeId) -> bool {
+        peer != self.node && !self.failure_detector.is_silent(peer)
     }
 
     /// Sends a request to the peers that may have `participant`, one after the other, until one of
@@ -414,7 +409,7 @@ impl PeerRequests {
     /// started waits a little for its first connection, if it `has_peers`.
     pub(crate) async fn find_family(&self, family: &str, has_peers: bool) -> Option<(NodeId, u64)> {
         let mut tries = if has_peers { CONNECTION_TRIES } else { 0 };
-        while tries > 0 && self.features.peers().next().is_none() {
+        while tries > 0 && self.greeted.peers().next().is_none() {
             sleep(CONNECTION_PAUSE).await;
             tries -= 1;
         }
@@ -424,8 +419,7 @@ impl PeerRequests {
     /// Returns whether some peer says that it runs an attempt which makes progress.
     pub(super) async fn makes_progress(&self, id: TransactionId) -> bool {
         let request = Request::MakesProgress(id);
-        let peers =
-            self.features.peers().filter(|peer| self.can_ask(*peer, Feature::RunningTransactions));
+        let peers = self.greeted.peers().filter(|peer| self.can_ask(*peer));
         let answers = FuturesUnordered::from_iter(peers.map(|peer| self.ask(peer, &request)));
         let is_confirmed = answers.any(async |answer| matches!(answer, Some(Answer::Done)));
         timeout(PROGRESS_TIME_LIMIT, is_confirmed).await.unwrap_or(false)

@@ -15,10 +15,10 @@ use consensus_core::{
     GroupId, Outcome, WallTime,
     client::Ask,
     codec::{Decode, Encode},
-    internal::{KeyTask, VOUCHED_TIME_FROM, request_with},
+    internal::{KeyTask, request_with},
     replica::GroupCommand,
     sorted::SortedMap,
-    transaction::{Answer, DEMANDS_FROM, TransactionCommand, TransactionId},
+    transaction::{Answer, TransactionCommand, TransactionId},
 };
 use futures_util::TryFutureExt;
 use tokio::sync::oneshot;
@@ -302,8 +302,10 @@ impl TransactionServices {
 fn takes_demands(sink: &Arc<dyn CallSink>) -> bool {
     let Some(group) = sink.group() else { return false };
     let is_byzantine = group.status.byzantine().is_some();
-    let needed = if is_byzantine { VOUCHED_TIME_FROM } else { DEMANDS_FROM };
-    group.status.versions().framework >= needed && !KnownBug::LocksOutlastWrongClock.is_back()
+    let versions = group.status.versions();
+    let takes_demands =
+        if is_byzantine { versions.vouches_for_time() } else { versions.takes_demands() };
+    takes_demands && !KnownBug::LocksOutlastWrongClock.is_back()
 }
 
 /// Sends an entry of a transaction at once. The future returns the group's answer.

@@ -468,16 +468,9 @@ fn unknown_arguments_are_refused_where_they_are_given() {
         rmp_serde::to_vec_named(&command).expect("it is encoded")
     };
     let mut releases = Releases::new(Release::of::<Noted>(Program::of::<Noted>()), 1);
-    let former = Release::unsaid::<Noted>(|_| true).without_arguments("add", &["twice"]);
+    let former = Release::of::<Noted>(Program::of::<Noted>()).without_arguments("add", &["twice"]);
     releases.hear(peer, former);
     assert_eq!(releases.check(&encoded(false), [peer].into_iter()), Ok(()));
     let refused = releases.check(&encoded(true), [peer].into_iter()).expect_err("it has it");
     assert!(refused.to_string().contains("\"twice\" of \"add\""), "{refused}");
-    let (name, forms) =
-        Noted::INTERFACE.command_forms(Noted::optional_arguments).next().expect("there is one");
-    let lacks: Vec<Vec<&str>> = forms.into_iter().map(|form| form.lacks).collect();
-    assert_eq!(
-        (name, lacks),
-        ("add", vec![vec![], vec!["note"], vec!["twice"], vec!["note", "twice"]])
-    );
 }

@@ -69,20 +69,10 @@ impl Interface {
     /// the optional arguments.
     pub fn accepted(&self, optional: impl Fn(&str) -> &'static [&'static str]) -> BTreeSet<u64> {
         let needed = self.needed(&optional).map(|(needed, _)| needed);
-        let forms = self.operations().flat_map(|(kind, operation)| {
-            Form::all(kind, operation, optional(operation.name)).into_iter()
-        });
-        needed.chain(forms.map(|form| form.fingerprint)).collect()
-    }
-
-    /// Returns the forms in which programs may know each command, the complete one first.
-    pub fn command_forms(
-        &self,
-        optional: impl Fn(&str) -> &'static [&'static str],
-    ) -> impl Iterator<Item = (&'static str, Vec<Form>)> {
-        self.commands.iter().map(move |command| {
-            (command.name, Form::all("command", command, optional(command.name)))
-        })
+        let all_forms = self
+            .operations()
+            .flat_map(|(kind, operation)| forms(kind, operation, optional(operation.name)));
+        needed.chain(all_forms).collect()
     }
 
     fn operations(&self) -> impl Iterator<Item = (&'static str, &'static Operation)> {
@@ -91,35 +81,18 @@ impl Interface {
     }
 }
 
-/// A command or query in the form in which a program knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Form {
-    /// Its fingerprint.
-    pub fingerprint: u64,
-    /// The optional arguments that the program does not know.
-    pub lacks: Vec<&'static str>,
-}
-
-impl Form {
-    fn all(kind: &str, operation: &'static Operation, optional: &[&str]) -> Vec<Self> {
-        let mut forms: Vec<(Vec<&'static Argument>, Vec<&'static str>)> = vec![Default::default()];
-        for argument in operation.arguments {
-            let is_optional = optional.contains(&argument.name) && forms.len() < FORMS_MAX;
-            let without = if is_optional { forms.clone() } else { Vec::new() };
-            for (has, _) in &mut forms {
-                has.push(argument);
-            }
-            forms.extend(without.into_iter().map(|(has, mut lacks)| {
-                lacks.push(argument.name);
-                (has, lacks)
-            }));
+/// Returns the fingerprints of an operation, with and without each of its optional arguments.
+fn forms(kind: &str, operation: &Operation, optional: &[&str]) -> Vec<u64> {
+    let mut forms: Vec<Vec<&Argument>> = vec![Vec::new()];
+    for argument in operation.arguments {
+        let is_optional = optional.contains(&argument.name) && forms.len() < FORMS_MAX;
+        let without = if is_optional { forms.clone() } else { Vec::new() };
+        for form in &mut forms {
+            form.push(argument);
         }
-        let form = |(has, lacks): (Vec<&Argument>, _)| Self {
-            fingerprint: fingerprint(kind, operation.name, &has),
-            lacks,
-        };
-        forms.into_iter().map(form).collect()
+        forms.extend(without);
     }
+    forms.iter().map(|arguments| fingerprint(kind, operation.name, arguments)).collect()
 }
 
 fn fingerprint(kind: &str, name: &str, arguments: &[&Argument]) -> u64 {

@@ -166,23 +166,6 @@ fn take_limit(input: &mut Bytes) -> Result<usize, DecodeError> {
 }
 
 impl Response {
-    /// Returns the same answer in a form that clients of the first release can decode.
-    #[must_use]
-    pub fn for_first_release(mut self) -> Self {
-        self.result = self.result.map_err(|failure| match failure {
-            Failure::Rejected(Rejection::ReplyDropped) => {
-                Failure::Rejected(Rejection::AlreadyAnswered)
-            }
-            Failure::Refused(SubmitError::TooManyKeys { limit }) => {
-                Failure::Refused(SubmitError::Busy { limit })
-            }
-            other => other,
-        });
-        self
-    }
-}
-
-impl Response {
     /// Returns the same answer in a form that clients of every release can decode. They send the
     /// call again, as they would for [`Rejection::Locked`].
     #[must_use]

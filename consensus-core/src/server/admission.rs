@@ -16,11 +16,8 @@ use crate::{
     },
     state::{
         effects::{EffectCommand, sinks::INDIRECT_STARTS_FACTOR},
-        releases::{Duty, NotAdmitted},
-        replica::{
-            AnyReplica, BodyRef, Commands, EnvelopeRef, GroupCommand, Rejection, SCOPED_KEYS_FROM,
-            check_each,
-        },
+        releases::NotAdmitted,
+        replica::{AnyReplica, Commands, EnvelopeRef, GroupCommand, Rejection, check_each},
         request::split_key,
     },
 };
@@ -79,7 +76,7 @@ impl Admission {
         is_from_sink: bool,
     ) -> Result<(), SubmitError> {
         if !replica.knows_transactions() && is_transaction(entry) {
-            // The group is raised soon, unless some member runs an earlier release.
+            // The group is new, and is raised soon.
             return Err(SubmitError::NotLeader { leader: None });
         }
         if !replica.knows_effects() || replica.is_outbox_full() || replica.has_backlog_of_runs() {
@@ -150,13 +147,7 @@ impl<C, R> Server<C, R> {
         is_from_sink: bool,
         out: &mut Effects<C, R>,
     ) -> Result<Option<Box<dyn Commands>>, Failure> {
-        if self.config.is_first_release {
-            return Ok(None);
-        }
-        if self.is_too_early_for_region(now, entry)
-            || self.awaits_scoped_keys(now, entry)
-            || self.awaits_number_jump(now, entry)
-        {
+        if self.is_too_early_for_region(now, entry) || self.awaits_number_jump(now, entry) {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
         let is_untrusted_repair = !self.trusts_peers() && GroupCommand::is_repair(entry);
@@ -191,23 +182,6 @@ impl<C, R> Server<C, R> {
             return Err(Failure::Rejected(Rejection::Malformed));
         }
         Ok(commands)
-    }
-
-    /// Returns whether a command with an idempotency key must wait until its family is raised, which
-    /// is about to happen. Before that, the key would count for all states of the group.
-    fn awaits_scoped_keys(&self, now: Now<'_>, entry: &[u8]) -> bool {
-        let replica = &self.replica;
-        if replica.versions().framework >= SCOPED_KEYS_FROM || !replica.state_type().is_family {
-            return false;
-        }
-        let Ok(EnvelopeRef { body: BodyRef::Keyed { command, .. }, .. }) = EnvelopeRef::read(entry)
-        else {
-            return false;
-        };
-        let members = now.node.possible_members();
-        let duty = self.releases().duty(replica, (self.config.node, &members), |_| true);
-        let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
-        to.framework >= SCOPED_KEYS_FROM && !GroupCommand::is_encoded_in(command)
     }
 
     /// Admits the paused entries once they may go on. While the state is lent, another leader may

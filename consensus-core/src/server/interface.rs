@@ -88,8 +88,6 @@ pub struct Config {
     pub bug: Option<crate::state::replica::Mutant>,
     /// The invariants that a simulation checks after each entry; `None` in production.
     pub(crate) checks: Option<Checks>,
-    /// For the simulator: the first release checks no entry, and raises no version.
-    pub(crate) is_first_release: bool,
 }
 
 impl Config {
@@ -120,7 +118,7 @@ impl Config {
             entropy: None,
             observer: None,
             checks: None,
-            is_first_release: false,
+
             #[cfg(feature = "mutants")]
             bug: None,
         }
@@ -461,8 +459,6 @@ pub enum Refusal {
     Busy(CallError),
     /// The key of a state is too long.
     LongKey(String),
-    /// This member runs a release without transactions.
-    NoTransactions(NodeId),
     /// Only timers and messages may call the command.
     Internal(String),
     /// Callers may not delete states of this type.

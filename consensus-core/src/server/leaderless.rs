@@ -77,7 +77,6 @@ impl<C, R> Server<C, R> {
         if !begins_epoch {
             return Ok(());
         }
-        self.releases.check_epochs_are_known(now, &self.replica, change)?;
         if self.replica.is_saveable() {
             return Ok(());
         }

@@ -569,10 +569,6 @@ impl<C, R> Server<C, R> {
             }
             ClientEffect::Request { to, attempt, call, mut request } => {
                 if let Request::Propose(entry) = &mut request {
-                    if !self.releases.may_send(to, self.rules(), entry) {
-                        // It is sent again later, when another node may lead.
-                        return;
-                    }
                     out.push(Effect::Note(Event::Attempted(call, entry.clone())));
                     self.mark_if_from_sink(call, entry);
                 }

@@ -2,10 +2,7 @@
 //! jumped above those of the old cluster (`state/replica/number_jump.rs`).
 
 use super::{Now, Server};
-use crate::state::{
-    releases::Duty,
-    replica::{GroupCommand, NUMBER_JUMP_FROM},
-};
+use crate::state::{releases::Duty, replica::GroupCommand};
 
 impl<C, R> Server<C, R> {
     #[inline]
@@ -47,6 +44,6 @@ impl<C, R> Server<C, R> {
         let members = now.node.possible_members();
         let duty = self.releases().duty(&self.replica, (self.config.node, &members), |_| true);
         let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
-        to.framework >= NUMBER_JUMP_FROM
+        to.jumps_numbers()
     }
 }

@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use super::{Config, Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
-    base::{codec::Decode, time::Time},
-    contract::membership::{
-        change::{Change, ChangeError},
-        voters::NodeId,
-    },
+    base::time::Time,
+    contract::membership::voters::NodeId,
     state::{
-        effects::EFFECTS_FROM,
-        releases::{Duty, EPOCHS_FROM, Release, Releases, absent::SKIPPED_SNAPSHOTS_MAX},
-        replica::{AnyReplica, EnvelopeRef, GroupCommand, StopReason, TRANSACTIONS_FROM, Versions},
+        releases::{Duty, Release, Releases, absent::SKIPPED_SNAPSHOTS_MAX},
+        replica::{AnyReplica, GroupCommand, StopReason, Versions},
     },
 };
 
@@ -121,35 +117,6 @@ impl MemberReleases {
             && self.down_members.iter().any(|member| !now.node.is_present(*member))
     }
 
-    /// Checks that the members can read the messages with which a change ends their epoch.
-    ///
-    /// Usually the group's version says so. But a member that has died with the previous release
-    /// holds that version back for ever. So its removal needs only the members that are running.
-    pub(super) fn check_epochs_are_known(
-        &self,
-        now: Now<'_>,
-        replica: &AnyReplica,
-        change: &Change,
-    ) -> Result<(), ChangeError> {
-        if replica.versions().framework >= EPOCHS_FROM {
-            return Ok(());
-        }
-        let is_running = |member: &NodeId| *member == self.node || now.node.is_present(*member);
-        let (running, down): (Vec<_>, Vec<_>) =
-            now.node.membership().members().partition(is_running);
-        let is_any_outdated = self.known.own().versions().framework < EPOCHS_FROM
-            || self.known.find_older(EPOCHS_FROM, running.into_iter()).is_some();
-        if is_any_outdated {
-            return Err(ChangeError::Updating);
-        }
-        if down.is_empty() {
-            // The group is about to raise its version.
-            return Err(ChangeError::NotReady);
-        }
-        let removes_dead_member = down.into_iter().any(|member| change.removes(member));
-        if removes_dead_member { Ok(()) } else { Err(ChangeError::Updating) }
-    }
-
     fn watch_absence(&mut self, now: Now<'_>) {
         self.known.watch_absence(
             (self.node, &now.node.possible_members()),
@@ -229,52 +196,19 @@ impl MemberReleases {
         duty
     }
 
-    /// Checks a command before it is sent, because a leader of the first release checks none.
+    /// Checks that all members know a user's command, so that its caller learns why it is refused.
     #[inline]
     pub(super) fn check_call(
         &self,
         now: Now<'_>,
         replica: &AnyReplica,
-        command: &bytes::Bytes,
+        command: &[u8],
     ) -> Result<(), Refusal> {
+        if GroupCommand::is_encoded_in(command) {
+            return Ok(());
+        }
         let membership = || now.node.possible_members();
-        if replica.awaits_effects(command)
-            && let Some(node) = self.known.find_older(
-                EFFECTS_FROM,
-                membership().members().filter(|member| self.known.of(*member).is_some()),
-            )
-        {
-            return Err(Refusal::UnknownCommand(format!(
-                "{node} runs a release without timers, events, messages and deletion; update all members"
-            )));
-        }
-        if !GroupCommand::is_encoded_in(command) {
-            return self
-                .known
-                .accept(replica, membership, command)
-                .map_err(Refusal::UnknownCommand);
-        }
-        if !replica.knows_transactions()
-            && let Ok(GroupCommand::Transaction(_) | GroupCommand::ScopedTransaction(..)) =
-                GroupCommand::decode_all(command.clone())
-            && let Some(node) = self.known.find_older(TRANSACTIONS_FROM, membership().members())
-        {
-            return Err(Refusal::NoTransactions(node));
-        }
-        Ok(())
-    }
-
-    /// Returns whether an entry may be sent to the leader `to`. If its release does not know
-    /// effects, it would lose those of the entry's command.
-    #[inline]
-    pub(super) fn may_send(&self, to: NodeId, replica: &AnyReplica, entry: &bytes::Bytes) -> bool {
-        let knows_effects = |release: &Release| release.versions().framework >= EFFECTS_FROM;
-        let leader_knows_effects = replica.knows_effects()
-            || to == self.node
-            || self.known.of(to).is_some_and(knows_effects);
-        let would_lose_effects = !leader_knows_effects
-            && EnvelopeRef::command(entry).is_some_and(|command| replica.awaits_effects(&command));
-        self.known.may_send(to, entry) && !would_lose_effects
+        self.known.accept(replica, membership, command).map_err(Refusal::UnknownCommand)
     }
 
     pub(super) fn are_all_stopped(&self, now: Now<'_>) -> bool {
@@ -335,7 +269,7 @@ impl<C, R> Server<C, R> {
             {
                 self.call_group(now.time, &raise);
             }
-        } else if !self.config.is_first_release {
+        } else {
             match self.releases.duty(now, &self.replica) {
                 Some(Duty::HandOver(to)) => self.transfer(Some(to)),
                 Some(Duty::Raise(raise)) if self.may_propose_raise() => {

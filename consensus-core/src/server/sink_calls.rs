@@ -7,11 +7,7 @@
 use bytes::Bytes;
 
 use super::Server;
-use crate::{
-    client::CallId,
-    contract::process::Ticket,
-    state::{effects::sinks::SINK_REPLIES_FROM, replica::FROM_SINK},
-};
+use crate::{client::CallId, contract::process::Ticket, state::replica::FROM_SINK};
 
 /// Notes that the handler of a sink makes a call. The call must not share its entry with others.
 pub fn set_call_from_sink<C, R>(server: &mut Server<C, R>, call: CallId) {
@@ -24,13 +20,10 @@ pub fn set_outbox_shrunk<C, R>(server: &mut Server<C, R>, is_shrunk: bool) {
 }
 
 impl<C, R> Server<C, R> {
-    /// Marks an attempt if a sink makes its call, and every possible leader knows the mark.
+    /// Marks an attempt if a sink makes its call.
     #[inline]
     pub(super) fn mark_if_from_sink(&self, call: CallId, entry: &mut Bytes) {
-        if !self.client.is_from_sink(call) {
-            return;
-        }
-        if self.rules().versions().framework >= SINK_REPLIES_FROM {
+        if self.client.is_from_sink(call) {
             *entry = with_mark_toggled(entry);
         }
     }
@@ -40,8 +33,7 @@ impl<C, R> Server<C, R> {
     #[inline]
     pub(super) fn take_mark_of_sink(&mut self, ticket: Ticket, entry: &mut Bytes) {
         let is_marked = entry.first().is_some_and(|tag| tag & FROM_SINK != 0);
-        // A node that simulates an earlier release cannot read the mark.
-        if !is_marked || self.config.framework_version < SINK_REPLIES_FROM {
+        if !is_marked {
             return;
         }
         self.admission.tickets_of_sinks.insert(ticket);

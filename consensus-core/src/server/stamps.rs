@@ -5,12 +5,8 @@ use std::time::Duration;
 use super::{Effect, Effects, Event, Now, Server};
 use crate::{
     base::time::{Time, WallTime},
-    protocols::pbft::log_time::VOUCHED_TIME_FROM,
     state::replica::{AnyReplica, GroupCommand, VoterClocks},
 };
-
-/// The first version of the framework in which replicas know `GroupCommand::Advance`.
-const ADVANCES_FROM: u32 = 1;
 
 /// The time in the log has jumped if it is this far ahead of the latest time stamp.
 const JUMP_MILLISECONDS: u64 = 100;
@@ -104,9 +100,6 @@ impl Stamps {
 
     /// Returns the time to which the leader must advance the log, if clocks were corrected.
     pub(super) fn due_advance(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<WallTime> {
-        if replica.versions().framework < ADVANCES_FROM {
-            return None;
-        }
         self.clocks.advance(now.time, now.node.clocks(now.time), replica.now())
     }
 }
@@ -120,8 +113,7 @@ impl<C, R> Server<C, R> {
 
     /// Returns by how many percent the time in the log is slowed while it is ahead.
     pub fn log_time_slowdown(&self) -> u8 {
-        let can_pass =
-            self.trusts_peers() || self.replica.versions().framework >= VOUCHED_TIME_FROM;
+        let can_pass = self.trusts_peers() || self.replica.versions().vouches_for_time();
         if can_pass { self.config.clock_slew } else { 100 }
     }
 
@@ -129,7 +121,7 @@ impl<C, R> Server<C, R> {
     /// then only estimates of the time that the next entry will get.
     pub(super) fn is_time_vouched(&self, now: Time) -> bool {
         !self.trusts_peers()
-            && self.replica.versions().framework >= VOUCHED_TIME_FROM
+            && self.replica.versions().vouches_for_time()
             && self.log_time_lead(now) > USUAL_LEAD_MAX
     }
 

@@ -85,12 +85,11 @@
 //! **Releases.** In two runs of five, nodes begin with an earlier release of the program, of
 //! version 1, which lacks two commands and a field. Nodes restart with the later release in any
 //! order, while other faults go on. Some return to the earlier release before the group's version
-//! is raised. Some return after it: their replicas stop until they are updated. In some of these
-//! runs one node has the first release of this framework, which does not tell its version. In some,
+//! is raised. Some return after it: their replicas stop until they are updated. In some runs,
 //! the later release has more commands under the old version. Hosts follow the rules in
 //! `releases/duties.rs`. A replica may stop only where a node has returned to the earlier release,
-//! or where the version was not raised. A node of the first release must never receive what it
-//! cannot read. `log_checker.rs` replays each command by the version at its index. At the end all
+//! or where the version was not raised.
+//! `log_checker.rs` replays each command by the version at its index. At the end all
 //! nodes run the later release, and the group's version must be raised.
 //!
 //! **Lies.** Under PBFT, up to a third of the nodes send their messages through a
@@ -113,9 +112,6 @@
 //! * A majority of wall clocks that is wrong by days, where callers use idempotency keys. A clock
 //!   counts as wrong for the rest of a run, since other nodes may have used its reading.
 //! * An old disk while no node runs that knows of the newer one: then the newer disk is put back.
-//! * A node that starts, and does not learn before its first call which nodes have the first
-//!   release. If the programmer has not raised the version either, such a node skips a command that
-//!   other nodes apply.
 //!
 //! # Speed
 //!

@@ -1,4 +1,6 @@
 //! The versions of the framework and of the program that the replicas of a group agree on.
+//!
+//! Other modules ask for a rule by its name, and compare no version with a number.
 
 /// The versions that all replicas of a group use. They change at an entry of the log.
 #[derive(
@@ -14,8 +16,11 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions of a new group, and of a node that reports none.
-    pub const FIRST: Self = Self { framework: 0, program: 1 };
+    /// The versions of a new group.
+    pub const FIRST: Self = Self::of_framework(0);
+
+    /// The versions that every member knows: those of release 0.1.4. An older node is refused.
+    pub const FLOOR: Self = Self::of_framework(8);
 
     /// Returns the versions that this build of the framework supports, with a program of version
     /// `program`.
@@ -23,6 +28,24 @@ impl Versions {
         Self { framework: FRAMEWORK_VERSION, program }
     }
 
+    /// Returns this version of the framework, with the first version of the program.
+    pub const fn of_framework(framework: u32) -> Self {
+        Self { framework, program: 1 }
+    }
+
+    /// Returns the lower framework version and the lower program version: those that both nodes
+    /// support.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            framework: self.framework.min(other.framework),
+            program: self.program.min(other.program),
+        }
+    }
+}
+
+/// The rules that are new in this release. A group uses them once all its members know them.
+impl Versions {
     /// Returns whether a command that fails is undone, and a timer that fails leaves a dead letter.
     pub fn undoes_failures(self) -> bool {
         self.framework >= 9
@@ -59,15 +82,118 @@ impl Versions {
     pub fn keeps_age_of_keys(self) -> bool {
         self.framework >= 9
     }
+}
 
-    /// Returns the lower framework version and the lower program version: those that both nodes
-    /// support.
+/// The rules that every running node knows. They stay for good, because stored entries and
+/// snapshots are applied by the rules of their time.
+impl Versions {
+    /// Returns whether every idempotency key is kept for its whole day, with or without quotes. Before,
+    /// a new key replaced the oldest one at the limit.
+    pub fn keeps_keys_for_a_day(self) -> bool {
+        self.framework >= 1
+    }
+
+    /// Returns whether a reply is refused if it would decode to another value. Before, it was accepted.
+    pub fn checks_replies(self) -> bool {
+        self.framework >= 1
+    }
+
+    /// Returns whether the group takes part in transactions. Earlier snapshots have no table for them.
+    pub fn has_transactions(self) -> bool {
+        self.framework >= 2
+    }
+
+    /// Returns whether an entry may have several commands.
+    pub fn has_batches(self) -> bool {
+        self.framework >= 3
+    }
+
+    /// Returns whether an idempotency key counts for one state of a family, and chooses the home of its
+    /// transaction. Before, it counted for the whole group.
+    pub fn scopes_keys(self) -> bool {
+        self.framework >= 4
+    }
+
+    /// Returns whether the group has a key lifetime of its own, and batches have keys. Before, keys
+    /// lasted for a day.
+    pub fn has_key_settings(self) -> bool {
+        self.framework >= 5
+    }
+
+    /// Returns whether the group has timers, events, messages and hand-overs.
+    pub fn has_effects(self) -> bool {
+        self.framework >= 5
+    }
+
+    /// Returns whether a region records the bounds that merges remove, which short cursors need.
+    pub fn records_former_bounds(self) -> bool {
+        self.framework >= 6
+    }
+
+    /// Returns whether a region removes the idempotency keys that it has handed over. Before, they
+    /// stayed until they expired.
+    pub fn removes_moved_keys(self) -> bool {
+        self.framework >= 6
+    }
+
+    /// Returns whether a home may be out of the order of locks. Before, a commit could wait for a
+    /// hand-over that was waiting for the commit.
+    pub fn allows_busy_homes(self) -> bool {
+        self.framework >= 6
+    }
+
+    /// Returns whether a participant can demand the decision of a transaction. Earlier snapshots have
+    /// no table of such demands.
+    pub fn takes_demands(self) -> bool {
+        self.framework >= 6
+    }
+
+    /// Returns whether eventual replicas tell each other how complete they are. Before, a session token
+    /// counted for one key.
+    pub fn reports_completeness(self) -> bool {
+        self.framework >= 7
+    }
+
+    /// Returns whether the claim of a transaction's key can yield to a running attempt. Before, it
+    /// always overtook that attempt.
+    pub fn lets_claims_yield(self) -> bool {
+        self.framework >= 8
+    }
+
+    /// Returns whether the key of a transaction can have a scope. Earlier snapshots have no keys in
+    /// prepared branches.
+    pub fn has_scopes(self) -> bool {
+        self.framework >= 8
+    }
+
+    /// Returns whether a restored region drops the prepared calls for keys that it has lost. A node may
+    /// rebuild its state from an older seed, and must then get the same state as before.
+    pub fn settles_branches(self) -> bool {
+        self.framework >= 8
+    }
+
+    /// Returns whether a group that is new in a restored cluster lets its numbers jump. Before, it
+    /// counted from zero.
+    pub fn jumps_numbers(self) -> bool {
+        self.framework >= 8
+    }
+
+    /// Returns whether PBFT replicas vouch for times. Before, the time in the log stood still while it
+    /// was ahead.
+    pub fn vouches_for_time(self) -> bool {
+        self.framework >= 8
+    }
+
+    /// Returns these versions, raised as far as a region needs.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
-        Self {
-            framework: self.framework.min(other.framework),
-            program: self.program.min(other.program),
-        }
+    pub(crate) fn with_effects(self) -> Self {
+        if self.has_effects() { self } else { Self { framework: 5, ..self } }
+    }
+
+    /// Returns whether the log may have all entries of release 0.1.4, such as repairs and the
+    /// replies of sinks.
+    pub fn reaches_floor(self) -> bool {
+        self.framework >= Self::FLOOR.framework
     }
 }
 

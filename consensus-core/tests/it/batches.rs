@@ -6,15 +6,17 @@ use consensus_core::{
     client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Request, RetryTimes},
     codec::{Decode, Encode},
     replica::{
-        BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies, Body,
-        Envelope, GroupCommand, REPLY_BYTES_MAX, Rejection, Replica, Reply, SESSION_WINDOW,
-        Versions,
+        BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, Body, Envelope,
+        GroupCommand, REPLY_BYTES_MAX, Rejection, Replica, Reply, SESSION_WINDOW, Versions,
     },
 };
 use rand_chacha::{
     ChaCha8Rng,
     rand_core::{Rng, SeedableRng},
 };
+
+/// The first version of the framework with batches.
+const BATCHES_FROM: u32 = 3;
 
 use crate::{
     bug,

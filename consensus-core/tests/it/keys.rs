@@ -6,8 +6,8 @@ use consensus_core::{
     codec::{Decode, Encode},
     releases::{Duty, Release, Releases},
     replica::{
-        Batch, BatchReplies, Body, GroupCommand, KEY_LIFETIME, KEY_SETTINGS_FROM,
-        LONG_REPLIES_BYTES_MAX, Rejection, Replica, Reply, SHORT_REPLY_BYTES, Versions,
+        Batch, BatchReplies, Body, GroupCommand, KEY_LIFETIME, LONG_REPLIES_BYTES_MAX, Rejection,
+        Replica, Reply, SHORT_REPLY_BYTES, Versions,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -208,7 +208,7 @@ pub(crate) fn new_entries_need_all_members() {
     for command in [batch(&[("a", 1)]), GroupCommand::KeyLifetime(KEY_LIFETIME).encoded().into()] {
         let mut replica = bug::replica(Replica::<Pages>::new(GroupId(3)));
         let mut to = Versions::known(1);
-        to.framework = KEY_SETTINGS_FROM - 1;
+        to.framework = 4;
         apply(
             &mut replica,
             "",

@@ -251,12 +251,10 @@ pub(crate) fn command_unknown_to_a_member_is_refused() {
         assert!(releases.admit(&replica, (here, || membership.clone()), &known).is_ok());
         let refused = releases.admit(&replica, (here, || membership.clone()), &unknown);
         assert!(matches!(refused, Err(NotAdmitted::Unreadable(_))));
-        assert!(!releases.may_send(id(2), &unknown), "it may be of the first release");
         releases.hear(id(2), Release::of::<Store>(former()).stopped(true));
         let taken = releases.accept(&replica, || membership.clone(), &delete());
         assert_eq!(taken.is_ok(), program == all, "a stopped replica holds back nothing");
         releases.hear(id(2), Release::of::<Store>(program));
-        assert!(releases.may_send(id(2), &unknown));
         let taken = releases.accept(&replica, || membership.clone(), &delete());
         assert_eq!(taken.is_ok(), program == all, "{taken:?}");
 

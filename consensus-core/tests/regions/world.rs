@@ -513,9 +513,6 @@ impl<P: LogProtocol> World<P> {
                 Effect::Finish { caller, result, .. } => {
                     self.finish(node, group, caller, result.map(|answer| answer.reply))
                 }
-                Effect::Refuse(caller, server::Refusal::NoTransactions(_)) => {
-                    self.finish(node, group, caller, Err(CallError::Locked))
-                }
                 Effect::Refuse(_, refusal) => panic!("{refusal:?}"),
                 Effect::Recover(action) => {
                     let user = self.user(node);

@@ -355,5 +355,5 @@ fn a_node_of_the_first_release_is_not_added() {
         }
     });
     let reason = refused(cluster.http(1), &["add", "4", &address], "CX136");
-    assert!(reason.contains("runs the first release of this framework"), "{reason}");
+    assert!(reason.contains("runs an earlier release of this framework"), "{reason}");
 }

@@ -12,6 +12,11 @@ use twox_hash::XxHash3_64;
 
 use crate::cluster::TIME_LIMIT;
 
+/// The features that a node of release 0.1.4 names.
+const FEATURES: &str = "reports releases participants backups digests traces fragments directory \
+    regions long-items detours saga-errors epochs skipped-epochs running-transactions surveys \
+    quorums erasure archives";
+
 /// The identity that a peer claims in its greeting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer {
@@ -65,7 +70,7 @@ impl Peer {
     fn hello(self, version: u32, to: u64) -> Hello {
         let Self { cluster, id: from, incarnation } = self;
         let magic = "consensus-peer";
-        let features = Vec::new();
+        let features = FEATURES.split(' ').map(str::to_owned).collect();
         Hello { magic, version, cluster, from, incarnation, to, features }
     }
 }
@@ -74,6 +79,13 @@ impl Peer {
 pub(crate) fn greet_in_version(version: u32, port: SocketAddr) -> Result<TcpStream, String> {
     let peer = Peer { cluster: "test", id: 3, incarnation: 77 };
     greet(peer.hello(version, 1), port)
+}
+
+/// Greets node 1 as node 3, without the last feature that release 0.1.4 has added.
+pub(crate) fn greet_as_older_release(port: SocketAddr) -> Result<TcpStream, String> {
+    let mut hello = Peer { cluster: "test", id: 3, incarnation: 77 }.hello(3, 1);
+    hello.features.pop();
+    greet(hello, port)
 }
 
 fn greet(hello: Hello, port: SocketAddr) -> Result<TcpStream, String> {

@@ -150,6 +150,10 @@ fn a_wrong_greeting_is_refused_with_the_reason() {
         (refused(Peer { id: 1, ..right }, 1), "n1 is not among the peers"),
         (refused(right, 2), "called n2, but this is n1"),
         (peer::greet_in_version(1, port).expect_err("the version is wrong"), "version"),
+        (
+            peer::greet_as_older_release(port).expect_err("it is too old"),
+            "update all nodes to 0.1.4",
+        ),
     ];
     for (reason, expected) in cases {
         assert!(reason.contains(expected), "{reason}");

@@ -13,7 +13,7 @@ use super::{
     say, serve, storage,
 };
 use crate::{
-    answers::{Diagnoses, Diagnosis, GroupState, NodeStatus, Problem, SagaRow, Sagas},
+    answers::{Diagnoses, GroupState, NodeStatus, Problem, SagaRow, Sagas},
     api::findings::{Findings, cluster},
     base::error::{Code, Error, Result},
     config::Sources,
@@ -66,14 +66,8 @@ fn json_report(findings: &Findings, nodes: &[NodeStatus]) -> Value {
 /// Returns the diagnoses of all nodes that answer.
 fn diagnose(node: &Endpoint) -> Result<Diagnoses> {
     // This also reports a refusal of the caller.
-    let (members, _) = request_members(node)?;
+    request_members(node)?;
     let (_, body) = http::get(node, "/v1/status", &[("diagnose".into(), "true".into())])?;
-    // A node of an earlier release returns its own status.
-    let mut own: NodeStatus = typed(&body)?;
-    if own.node > 0 {
-        own.diagnosis = Some(Diagnosis { members, ..Diagnosis::default() });
-        return Ok(Diagnoses { nodes: vec![own], ..Diagnoses::default() });
-    }
     let answer: Diagnoses = typed(&body)?;
     if answer.nodes.is_empty() {
         return Err(Error::new(Code::Unreachable, typed::<Problem>(&body)?.detail));

@@ -16,9 +16,6 @@ use crate::{
 /// How long a node may take to answer. It is longer than the node's own limit for a call.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(15);
 
-/// The status with which a node of an earlier release refuses a form.
-pub(super) const WITHOUT_FORMS: u16 = 405;
-
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 /// A node's answer: its HTTP status and the JSON body.
@@ -173,10 +170,7 @@ pub(super) fn get_or_post(
 ) -> Result<Answer> {
     if !fits_url(form) {
         let request = with_headers(addr.agent(TIME_LIMIT).post(addr.url(path)), headers);
-        let answer = answer_to_read(addr, request.send_form(form.iter().cloned()))?;
-        if answer.0 != WITHOUT_FORMS {
-            return Ok(answer);
-        }
+        return answer_to_read(addr, request.send_form(form.iter().cloned()));
     }
     read(addr, path, form, headers, TIME_LIMIT)
 }

@@ -76,10 +76,7 @@ fn open(
     let agent = addr.agent(http::TIME_LIMIT);
     // Only the cursor of a family's events can be this long.
     if url.ends_with("/events") && !http::fits_url(parameters) {
-        let response = without_end(agent.post(url)).send_form(parameters.iter().cloned())?;
-        if response.status() != http::WITHOUT_FORMS {
-            return Ok(response);
-        }
+        return without_end(agent.post(url)).send_form(parameters.iter().cloned());
     }
     without_end(agent.get(url)).query_pairs(parameters.iter().cloned()).call()
 }

@@ -805,10 +805,6 @@ impl<'a> Cluster<'a> {
                     ),
                     SAME_RELEASE,
                 ),
-                None if peer.is_older => out.add(
-                    format!("node {id} runs an earlier release of the framework"),
-                    format!("{SAME_RELEASE}; until then, run `doctor` there too"),
-                ),
                 None => out.add(
                     format!("node {id} is connected, but does not answer"),
                     "run `doctor` there",

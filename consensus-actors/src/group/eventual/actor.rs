@@ -26,9 +26,7 @@ use super::{
 use crate::{
     base::{abort::AbortOnPanic, clock::NodeClock, invariants, sync::lock},
     group::calls::{call::Call, pending_call::CallSink},
-    net::transport::{
-        Feature, Features, Item, Kind, Links, PeerTable, Standing, fragments::push_message,
-    },
+    net::transport::{Item, Kind, Links, PeerTable, Standing},
     storage::journal::Records,
 };
 
@@ -49,7 +47,6 @@ pub(crate) struct Services {
     pub(crate) clock: NodeClock,
     pub(crate) records: Records,
     pub(crate) links: Links,
-    pub(crate) features: Features,
     pub(crate) peer_table: PeerTable,
     /// The client of the group's log, which starts after this actor.
     pub(crate) log: Arc<OnceLock<Arc<dyn CallSink>>>,
@@ -177,7 +174,7 @@ impl EventualReplica {
 
     /// Carries out the waiting effects. Returns the last token if the node stores no records.
     fn carry_out(&mut self) -> Option<consensus_core::Token> {
-        let Services { group, data, records, links, features, log, .. } = &self.services;
+        let Services { group, data, records, links, log, .. } = &self.services;
         let mut written = Vec::new();
         let mut compacted = None;
         let mut items = BTreeMap::<NodeId, Vec<Item>>::new();
@@ -187,8 +184,7 @@ impl EventualReplica {
                 Effect::Send(to, message) => {
                     let bytes = message.encoded().into();
                     let item = Item { group: *data, kind: Kind::Message, bytes };
-                    let knows_fragments = || features.has(to, Feature::Fragments) == Some(true);
-                    push_message(items.entry(to).or_default(), item, knows_fragments);
+                    items.entry(to).or_default().push(item);
                 }
                 Effect::Answer(ticket, result) => {
                     if self.session_writes.remove(&ticket) {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use consensus_core::{
     client::{self, Attempted, Response},
     codec::{Decode, Encode},
-    internal::{VOUCHED_TIME_FROM, report_log_time},
+    internal::report_log_time,
     pbft::{Digest, EpochProofs, Evidence, Reply, Request},
 };
 
@@ -83,7 +83,7 @@ impl SignedReplies {
         // While the time stands still, all clients would date their requests alike. The table of
         // clients could then not tell a new client from one that it has forgotten.
         if let Some(report) = report_log_time(&request.body, log_time)
-            && context.group_status.versions().framework >= VOUCHED_TIME_FROM
+            && context.group_status.versions().vouches_for_time()
         {
             send(context, client, &report);
         }

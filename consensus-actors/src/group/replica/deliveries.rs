@@ -45,7 +45,6 @@ impl ReplicaHost {
             groups,
             root: root_id(&self.context.name),
             kind: self.context.kind,
-            framework_version: self.replica().versions().framework,
         };
         let me = self.me();
         self.context.spawn(move || async move {

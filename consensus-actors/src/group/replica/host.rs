@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    io, mem,
+    mem,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -13,7 +13,7 @@ use consensus_core::{
     client::{Answered, Attempted, CallError, CallId, Failure},
     codec::Encode,
     divergence::Verdict,
-    internal::{self, Ending, VOUCHED_TIME_FROM, set_outbox_shrunk},
+    internal::{self, Ending, set_outbox_shrunk},
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
     server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
@@ -49,7 +49,7 @@ use crate::{
         status::ReleaseStatus,
         streams::watches::Watches,
     },
-    net::transport::{Feature, Item, Kind, known_commands},
+    net::transport::{Item, Kind},
     storage::group_files::{self, divergence_marker},
     telemetry::trace::Spans,
 };
@@ -535,44 +535,7 @@ impl ReplicaHost {
     }
 
     pub(crate) fn on_peer_reachable(&mut self, peer: NodeId) {
-        if self.server.has_replica()
-            && self.context.features.has(peer, Feature::Releases) == Some(false)
-        {
-            self.probe(peer);
-        }
         self.input(Input::PeerReachable(peer));
-    }
-
-    /// Finds out which commands a peer knows that does not report its release.
-    fn probe(&self, peer: NodeId) {
-        let ReplicaContext { network, peer_table, name, kind, .. } = &self.context;
-        let network = Arc::clone(network);
-        let peer_table = peer_table.clone();
-        let name = Arc::clone(name);
-        let kind = *kind;
-        let me = self.me();
-        self.context.spawn(move || async move {
-            while let Some(address) = peer_table.address(peer) {
-                let commands = kind.state.interface.command_forms(kind.state.optional_arguments);
-                match known_commands(&network, &address, &name, kind.name, commands.collect()).await
-                {
-                    Ok(known) => {
-                        let release = Release::assumed(kind.state, |name| known.contains_key(name));
-                        let release = known.iter().fold(release, |release, (name, lacks)| {
-                            release.without_arguments(name, lacks)
-                        });
-                        me.input(Input::PeerRelease(peer, Box::new(release)));
-                        return;
-                    }
-                    // The peer will host the group soon.
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        sleep(Duration::from_secs(1)).await
-                    }
-                    // The peer is asked again when it can be reached again.
-                    Err(_) => return,
-                }
-            }
-        });
     }
 }
 
@@ -599,7 +562,7 @@ impl ReplicaHost {
                 Effect::SendRelease(to) => self.send_release(to),
                 Effect::SendDigest(report) => {
                     let bytes = rmp_serde::to_vec_named(&report).expect("it has plain values");
-                    self.broadcast(Feature::Digests, Kind::Digest, &bytes.into());
+                    self.broadcast(Kind::Digest, &bytes.into());
                     self.snapshots.last_digest = Some(report);
                 }
                 Effect::ComputeDigest => self.compute_digest(),
@@ -715,7 +678,7 @@ impl ReplicaHost {
 
     fn on_releases_changed(&mut self) {
         let replica = self.replica();
-        if replica.versions().framework >= VOUCHED_TIME_FROM {
+        if replica.versions().vouches_for_time() {
             let slowdown = self.server.log_time_slowdown();
             self.context.protocol.set_pace(replica.now(), slowdown);
         }
@@ -752,11 +715,11 @@ impl ReplicaHost {
         self.items.entry(to).or_default().push(item);
     }
 
-    /// Sends an item to the other members that know its kind, ahead of what is collected.
-    fn broadcast(&self, feature: Feature, kind: Kind, bytes: &Bytes) {
-        let ReplicaContext { node, group, group_status, features, links, .. } = &self.context;
+    /// Sends an item to the other members, ahead of what is collected.
+    fn broadcast(&self, kind: Kind, bytes: &Bytes) {
+        let ReplicaContext { node, group, group_status, links, .. } = &self.context;
         for peer in group_status.membership().members() {
-            if peer != *node && features.has(peer, feature) == Some(true) {
+            if peer != *node {
                 links.send(peer, vec![Item { group: *group, kind, bytes: bytes.clone() }]);
             }
         }
@@ -770,11 +733,8 @@ impl ReplicaHost {
             return;
         }
         let members = self.context.group_status.membership();
-        for peer in self.context.features.peers().filter(|peer| to.is_none_or(|to| to == *peer)) {
-            if peer != self.context.node
-                && (!is_placed || members.is_member(peer))
-                && self.context.features.has(peer, Feature::Releases) == Some(true)
-            {
+        for peer in self.context.greeted.peers().filter(|peer| to.is_none_or(|to| to == *peer)) {
+            if peer != self.context.node && (!is_placed || members.is_member(peer)) {
                 let mut report = self.server.releases().own().encoded();
                 report.push(u8::from(self.context.peer_table.is_eventual(self.context.group)));
                 self.post(peer, Kind::Release, report);
@@ -818,7 +778,7 @@ impl ReplicaHost {
             Event::Started(_) => {}
             Event::Attempted(call, entry) => {
                 if let Some(context) = self.spans.on_request(call, &entry) {
-                    self.broadcast(Feature::Traces, Kind::Trace, &context);
+                    self.broadcast(Kind::Trace, &context);
                 }
             }
             Event::Applied { entry, reply, batched, has_failure } => {
@@ -998,13 +958,6 @@ fn refusal_error(name: &str, refusal: Refusal) -> Error {
             Error::new(Code::WrongProtocol, message)
         }
         Refusal::LongKey(reason) => Error::new(Code::TooLarge, reason),
-        Refusal::NoTransactions(node) => {
-            let message = format!(
-                "{name:?} takes part in transactions once all its members run a release that knows \
-                 them; {node} does not"
-            );
-            Error::new(Code::NotYet, message)
-        }
         Refusal::UnknownCommand(reason) => Error::new(Code::NotYet, format!("{name:?}: {reason}")),
         Refusal::AllStopped(reason) => {
             let message = format!("no node can apply commands to {name:?} any more: {reason}");

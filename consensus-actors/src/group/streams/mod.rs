@@ -23,8 +23,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use consensus_core::replica::Versions;
 use consensus_core::{
-    effects::{FORMER_BOUNDS_FROM, Item, Start},
+    effects::{Item, Start},
     replica::with_key_of,
     spans::{Span, SpanMap},
 };
@@ -254,7 +255,7 @@ impl Subscription {
                 Some(hosted) => Some(hosted.status.versions().framework),
                 None => self.remote_version,
             };
-            version.is_some_and(|version| version >= FORMER_BOUNDS_FROM)
+            version.is_some_and(|version| Versions::of_framework(version).records_former_bounds())
         })
     }
 
@@ -271,8 +272,9 @@ impl Subscription {
     /// its slot, and the first of them is polled. `Ok(None)` is a notice of progress.
     fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Item>>> {
         // The release that records former bounds is also the first to give short answers.
-        let node_gives_short_answers =
-            self.remote_version.is_some_and(|version| version >= FORMER_BOUNDS_FROM);
+        let node_gives_short_answers = self
+            .remote_version
+            .is_some_and(|version| Versions::of_framework(version).records_former_bounds());
         loop {
             // All readers of a remote client wait for their node at once. If they are many, a full
             // page for each would exceed the stream's memory budget.

@@ -19,8 +19,7 @@ use crate::base::error::Code;
 /// Marks the greeting of an external client.
 pub(super) const MAGIC: &str = "consensus-client";
 
-/// The feature of clients that can read the answers about idempotency keys that the first release
-/// lacks.
+/// A node of 0.1.4 sends vaguer errors about idempotency keys to a client without this feature.
 const KEY_ANSWERS: &str = "key_answers";
 
 /// The feature of clients that can call an eventual group.
@@ -55,9 +54,6 @@ pub(crate) struct Greeting {
     features: Vec<String>,
     /// The fingerprints of the operations with optional arguments, computed without these
     /// arguments.
-    ///
-    /// Nodes of the first release do not read this field. They compare whole fingerprints, and
-    /// would refuse a client for an argument that it leaves out.
     #[serde(default)]
     pub(crate) operations_needed: Vec<u64>,
     /// The keys of a client that signs its requests. They prove nothing, but show mistakes early.
@@ -88,29 +84,17 @@ impl Greeting {
             needed.partition(|(_, has_optional)| *has_optional);
         let fingerprints =
             |of: Vec<(u64, bool)>| of.into_iter().map(|(number, _)| number).collect();
-        let greeting = Self::of_operations(group, machine, fingerprints(fixed));
-        Self { operations_needed: fingerprints(flexible), ..greeting }
-    }
-
-    /// Makes the greeting of a client that may call the operations with these fingerprints.
-    pub(super) fn of_operations(group: &str, machine: &str, operations: Vec<u64>) -> Self {
         Self {
             magic: MAGIC.to_owned(),
             version: PROTOCOL_VERSION,
             cluster: None,
             group: group.to_owned(),
             machine: machine.to_owned(),
-            operations,
+            operations: fingerprints(fixed),
             features: vec![KEY_ANSWERS.to_owned()],
-            operations_needed: Vec::new(),
+            operations_needed: fingerprints(flexible),
             keys: None,
         }
-    }
-
-    /// Tells whether the client can read the answers about idempotency keys that the first release
-    /// lacks.
-    pub(super) fn knows_key_answers(&self) -> bool {
-        self.features.iter().any(|feature| feature == KEY_ANSWERS)
     }
 
     /// Returns the same greeting for a client that can call an eventual group.

@@ -18,7 +18,6 @@ use tokio::{
 use super::{
     Dialer, PeerRejection,
     discovery::query_address,
-    features::Feature,
     handshake::{self, Identity},
     stream::Stream,
 };
@@ -99,18 +98,13 @@ impl RouteSearch {
 }
 
 fn uses_detours(identity: &Identity) -> bool {
-    identity.auth.is_none()
-        && identity.limits.framework_version >= Feature::Detours.since()
-        && !KnownBug::NoDetours.is_back()
+    identity.auth.is_none() && !KnownBug::NoDetours.is_back()
 }
 
 /// Returns the peers that the search with this number asks to relay.
 fn choose_relays(identity: &Identity, search: usize) -> Vec<NodeId> {
-    let can_relay = |peer: &NodeId| {
-        identity.failure_detector.is_direct(*peer)
-            && identity.features.has(*peer, Feature::Detours) == Some(true)
-    };
-    let mut relays = Vec::from_iter(identity.features.peers().filter(can_relay));
+    let can_relay = |peer: &NodeId| identity.failure_detector.is_direct(*peer);
+    let mut relays = Vec::from_iter(identity.greeted.peers().filter(can_relay));
     let first = (search * RELAYS_MAX).checked_rem(relays.len()).unwrap_or_default();
     relays.rotate_left(first);
     relays.truncate(RELAYS_MAX);

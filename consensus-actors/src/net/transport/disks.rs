@@ -1,8 +1,7 @@
 //! What nodes report about their disks and processes, and what this node remembers of its peers'
 //! reports ([`identity`](consensus_core::identity)).
 //!
-//! A greeting contains both as two more [features](super::features). A node of the first release
-//! ignores them, and sends none.
+//! A greeting contains both as two more [features](super::features).
 //!
 //! A machine that is reset to a snapshot with its memory keeps its process, and passes that check.
 //! So a node also tells a peer what it has [`Seen`] of it. If that is more than the peer has ever

@@ -145,7 +145,7 @@ pub(crate) trait ClientEndpoint: Send + Sync {
     fn follow(&self) -> broadcast::Receiver<()>;
 }
 
-/// What a client learns from a [`Kind::Release`]. Those of earlier releases read only the version.
+/// What a client learns from a [`Kind::Release`].
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Conditions {
     framework_version: u32,
@@ -237,8 +237,6 @@ pub(super) struct ClientConnection {
     connection: FramedConnection,
     endpoint: Arc<dyn ClientEndpoint>,
     group: GroupId,
-    /// Whether the client can read answers that the first release lacks.
-    knows_key_answers: bool,
     /// What the client was last told. `None` if it wants no such items.
     known_conditions: Option<Conditions>,
     membership_changes: broadcast::Receiver<()>,
@@ -284,7 +282,6 @@ impl ClientConnection {
             membership_changes: endpoint.follow(),
             endpoint,
             group: GroupId::named(&greeting.group),
-            knows_key_answers: greeting.knows_key_answers(),
             known_conditions,
             answer_queue: Arc::new(answer_queue),
             answers,
@@ -392,7 +389,6 @@ impl ClientConnection {
         }
         let Self { connection, endpoint, group, answer_queue, answers, known_conditions, .. } =
             self;
-        let knows_key_answers = self.knows_key_answers;
         let sends_cluster_info = std::mem::take(&mut self.sends_cluster_info);
         let cluster_info = sends_cluster_info.then(|| endpoint.cluster_info());
         let mut next = self.next.take().or_else(|| answers.try_recv().ok());
@@ -415,8 +411,6 @@ impl ClientConnection {
             }) {
                 answer_queue.release(weight(&response));
                 let response = response.for_external_client();
-                let response =
-                    if knows_key_answers { response } else { response.for_first_release() };
                 put_item(body, *group, Kind::Response, &response);
                 next = answers.try_recv().ok();
             }

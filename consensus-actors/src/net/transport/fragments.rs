@@ -4,8 +4,8 @@
 //! the directory, the record of an eventual group. If a fragment is lost, the whole item is, and its
 //! sender repeats it.
 //!
-//! The queue for a peer splits any item, and sends the fragments to [`address`]. A peer of an earlier
-//! release joins only the messages of eventual groups, so those groups also split their own.
+//! The queue for a peer splits any item, and sends the fragments to [`address`]. The eventual groups of
+//! release 0.1.4 split their messages themselves, so those groups also join fragments.
 
 use std::sync::Mutex;
 
@@ -17,24 +17,13 @@ use consensus_core::{
 };
 use twox_hash::XxHash3_64;
 
-use super::{
-    Item, Kind,
-    queue::{ITEMS_BYTES_MAX, WAITING_BYTES_MAX},
-};
+use super::{Item, Kind, queue::WAITING_BYTES_MAX};
 use crate::base::sync::lock;
 
 const FRAGMENT_BYTES: usize = 1 << 20;
 
 /// All fragments of a message must fit into the queue for a peer.
 const MESSAGE_BYTES_MAX: usize = WAITING_BYTES_MAX - FRAGMENT_BYTES;
-
-/// Appends a message to `out`: as it is, or in fragments if it needs them and the peer knows them.
-pub(crate) fn push_message(out: &mut Vec<Item>, item: Item, is_known: impl FnOnce() -> bool) {
-    if item.size() <= ITEMS_BYTES_MAX || item.size() > MESSAGE_BYTES_MAX || !is_known() {
-        return out.push(item);
-    }
-    out.extend(split(item.group, &item.bytes, FRAGMENT_BYTES));
-}
 
 /// Returns the id under which the fragments of whole items are sent. No group has this name.
 pub(super) fn address() -> GroupId {
@@ -108,11 +97,9 @@ mod tests {
         let messages = [1, 2].map(|byte| Bytes::from(vec![byte; (4 << 20) + 1]));
         let mut sent = Vec::new();
         for bytes in messages.clone() {
-            push_message(&mut sent, Item { group: GroupId(1), kind: Kind::Message, bytes }, || {
-                true
-            });
+            sent.extend(split(GroupId(1), &bytes, FRAGMENT_BYTES));
         }
-        assert!(sent.len() == 10 && sent.iter().all(|fragment| fragment.size() <= ITEMS_BYTES_MAX));
+        assert_eq!(sent.len(), 10);
         for lost in [0..0, 0..1, 2..3, 4..5, 2..7, 5..6, 9..10] {
             let fragments = Fragments::default();
             let from = NodeId::new(1).unwrap();

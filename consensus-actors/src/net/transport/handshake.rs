@@ -44,6 +44,7 @@ use consensus_core::{
     GroupId, NodeId,
     identity::{Impostor, Process},
     msgpack::read_value,
+    replica::Versions,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -57,8 +58,8 @@ use super::{
     disk_check::IN_SERVICE,
     disks::Seen,
     failure_detector::FailureDetector,
-    features::{Feature, Features},
-    frame,
+    features, frame,
+    greeted::Greeted,
     peer_auth::{IdProofs, PeerAuth},
     peer_rejection::{Cause, PeerRejection},
     peer_table::{Claim, PeerInfo, PeerTable, Standing, are_most_voters, lost_disk_remedy},
@@ -118,10 +119,10 @@ struct Hello {
     /// The node that relays this connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     relay: Option<NodeId>,
-    /// The nodes with which the caller has founded its cluster. Earlier releases name none.
+    /// The nodes with which the caller has founded its cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     founders: Vec<NodeId>,
-    /// Set by a caller that only wants to know whether the node serves. Earlier releases ignore it.
+    /// Set by a caller that only wants to know whether the node serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     readiness: Option<ReadinessOf>,
     /// What the caller has seen of the journal of the node that it wants.
@@ -143,7 +144,7 @@ enum Wish {
     Link,
     /// To find out which node this is. Any node of the cluster may do so.
     Look,
-    /// To be connected to this node, as a member. Only for nodes with [`Feature::Detours`].
+    /// To be connected to this node, as a member.
     Relay(NodeId),
 }
 
@@ -219,14 +220,9 @@ pub(crate) struct NodeInfo {
 }
 
 impl NodeInfo {
-    /// Tells whether the node runs the first release, which names no features.
-    pub(crate) fn is_of_first_release(&self) -> bool {
-        self.features.is_empty()
-    }
-
-    /// Tells whether the node's release has a feature.
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.features.iter().any(|name| name == feature.name())
+    /// Tells whether the node's release can follow a group with these versions.
+    pub(crate) fn knows(&self, versions: Versions) -> bool {
+        features::suffice_for(&self.features, versions)
     }
 }
 
@@ -244,7 +240,7 @@ pub(crate) struct Identity {
     pub(crate) address: Option<Arc<str>>,
     pub(crate) peer_table: PeerTable,
     pub(crate) failure_detector: FailureDetector,
-    pub(crate) features: Features,
+    pub(crate) greeted: Greeted,
     pub(crate) reports: Reports,
     pub(crate) disk_check: DiskCheck,
     /// `None` if the node has no keys, and trusts its peers.
@@ -267,8 +263,7 @@ impl Identity {
     /// and whether it is in service.
     fn features(&self) -> Vec<String> {
         let in_service = self.disk_check.is_given().then(|| IN_SERVICE.to_owned());
-        Feature::own(self.limits.framework_version)
-            .into_iter()
+        features::of_node(Versions::of_framework(self.limits.framework_version))
             .chain(self.reports.disks().own())
             .chain(in_service)
             .collect()
@@ -563,6 +558,7 @@ pub(super) async fn call(
                 // The peer may lie about other nodes.
                 peers.clear();
             }
+            features::check_floor(peer, &features).map_err(PeerRejection::into_io)?;
             let answering = Claim { node: peer, incarnation, address: None };
             identity.peer_table.check_member(&answering).map_err(PeerRejection::into_io)?;
             identity.check_disk(peer, &features).map_err(PeerRejection::into_io)?;
@@ -573,7 +569,7 @@ pub(super) async fn call(
             }
             identity.disk_check.record_replaced(peer, false);
             identity.peer_table.add_reported_peers(peers);
-            identity.features.record_features(peer, &features);
+            identity.greeted.add(peer);
             identity.disk_check.record_features(peer, &features);
             identity.peer_table.await_stored_incarnation(peer).await.map_err(PeerRejection::into_io)
         }
@@ -718,7 +714,6 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
 async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> io::Result<Caller> {
     let peer = hello.from;
     let wish = hello.wish;
-    let named = hello.features.clone();
     let is_same_cluster = *hello.cluster == *identity.cluster;
     let seed = if is_same_cluster { identity.seed_id.get() } else { None };
     let has_same_name = unqualified(&hello.cluster) == &*identity.cluster;
@@ -760,7 +755,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     }
     match wish {
         Wish::Link => {
-            identity.features.record_features(peer, &named);
+            identity.greeted.add(peer);
             let proofs = identity.proofs_for(peer);
             let accepted = Welcome::Accepted {
                 incarnation: identity.incarnation,
@@ -836,6 +831,7 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
             hello.from
         ));
     }
+    features::check_floor(hello.from, &hello.features)?;
     if hello.from == node && identity.reports.disks().is_this(&hello.features) == Some(false) {
         return Err(PeerRejection::new(Cause::Copy, already_running_message(node)));
     }

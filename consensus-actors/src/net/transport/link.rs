@@ -15,7 +15,6 @@ use super::{
     Dialer,
     detour::{Route, RouteSearch},
     disk_check::SENT_BEFORE_DISK_CHECK,
-    features::Feature,
     frame, handshake,
     handshake::Identity,
     outage::Outage,
@@ -192,7 +191,7 @@ impl Link {
 
     fn on_connected(&mut self, Route { stream, address, relay }: Route, ctx: &mut Context<Self>) {
         let _guard = AbortOnPanic("link");
-        let Identity { node, peer_table, features, .. } = &self.identity;
+        let Identity { node, peer_table, .. } = &self.identity;
         if let Some(relay) = relay {
             tracing::warn!(
                 %node, peer = %self.peer, %relay,
@@ -210,7 +209,7 @@ impl Link {
         peer_table.record_connected(self.peer, if relay.is_some() { "" } else { &address });
         self.identity.disk_check.record_answer(self.peer, None, peer_table);
         // The queue opens first: groups on other threads send as soon as they learn of the link.
-        self.queue.open(features.has(self.peer, Feature::LongItems) == Some(true));
+        self.queue.open();
         self.identity.failure_detector.record_link(self.peer, relay);
         let distrusted = tls_stream::distrusted(&stream);
         self.connection = Connection::Idle(stream.write, Vec::new());
@@ -327,9 +326,9 @@ impl Link {
         }
         // The report comes last, so that its count of durable batches includes all that the items
         // before it depend on.
-        if self.identity.features.has(self.peer, Feature::Reports) == Some(true) {
-            self.identity.reports.append_to(&mut frame, self.peer, self.identity.hearing());
-        }
+
+        self.identity.reports.append_to(&mut frame, self.peer, self.identity.hearing());
+
         frame::finish(&mut frame);
 
         let generation = self.generation;

@@ -38,6 +38,7 @@ mod fingerprints;
 pub(crate) mod fragments;
 mod frame;
 pub(crate) mod framed_connection;
+mod greeted;
 mod handshake;
 mod link;
 mod links;
@@ -46,7 +47,6 @@ mod outage;
 mod peer_auth;
 mod peer_rejection;
 mod peer_table;
-mod probe;
 mod queue;
 mod reports;
 mod requests;
@@ -67,7 +67,7 @@ pub(crate) use disk_check::DiskCheck;
 pub(crate) use disks::Disks;
 pub(crate) use dispatch::{Dispatch, GroupReceiver};
 pub(crate) use failure_detector::FailureDetector;
-pub(crate) use features::{Feature, Features};
+pub(crate) use greeted::Greeted;
 pub(crate) use handshake::{Identity, NodeInfo, SAME_FOUNDERS};
 #[cfg(test)]
 pub(crate) use link::{ItemsWaiting, Link};
@@ -76,7 +76,6 @@ pub(crate) use listener::listen;
 pub(crate) use peer_auth::PeerAuth;
 pub(crate) use peer_rejection::PeerRejection;
 pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store, lost_disk_remedy};
-pub(crate) use probe::known_commands;
 #[cfg(test)]
 pub(crate) use queue::Queue;
 pub(crate) use reports::{PeerHealth, Reports};
@@ -95,17 +94,17 @@ pub(crate) enum Kind {
     Response,
     /// The leader and the addresses of the members, for an external client.
     ClusterInfo,
-    /// The versions of a group that a node's program knows, for peers with [`Feature::Releases`].
+    /// The versions of a group that a node's program knows.
     /// For an external client that asks for it, the version of the framework that the group uses,
     /// and the time of a sync.
     Release,
-    /// A node's report about itself, for peers with [`Feature::Reports`].
+    /// A node's report about itself.
     Report,
-    /// The digest of a state, for peers with [`Feature::Digests`].
+    /// The digest of a state.
     Digest,
-    /// The trace context of a command, for peers with [`Feature::Traces`].
+    /// The trace context of a command.
     Trace,
-    /// A part of a large message, for peers with [`Feature::Fragments`] or [`Feature::LongItems`].
+    /// A part of a large message.
     Fragment,
     /// A message between the roles of a region, after the generations of its sender and receiver.
     ReplicaMessage,

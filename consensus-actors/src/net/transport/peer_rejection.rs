@@ -16,8 +16,7 @@ pub(crate) enum Cause {
     Wiped,
     /// Its id was removed.
     Removed,
-    /// Its disk is an older copy. This cause and the next are only sent to nodes that describe
-    /// their disk, since the first release cannot read them.
+    /// Its disk is an older copy.
     OldDisk,
     /// Another process of the same node is running.
     Copy,

@@ -28,7 +28,7 @@ use super::{
     fair_queue::{FairQueue, Flow, WaitingItem},
     fragments::split_item,
 };
-use crate::{base::sync::lock, config::constants::FRAME_BYTES_MAX, surroundings::Limits};
+use crate::{base::sync::lock, surroundings::Limits};
 
 /// How many bytes may wait for a peer. Further items are dropped, as a network would drop them, and
 /// the protocols send them again.
@@ -36,9 +36,6 @@ pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The room in a frame for the node's own report.
 const REPORT_BYTES: usize = 64;
-
-/// The greatest number of bytes of items in a frame.
-pub(super) const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - REPORT_BYTES;
 
 /// Writing a frame should take no longer than this, because no later item can pass it.
 const FRAME_TIME: Duration = Duration::from_millis(25);
@@ -68,8 +65,6 @@ struct Waiting {
     bytes: usize,
     /// Whether there is a connection. Without one, items are dropped.
     is_open: bool,
-    /// Whether the peer takes an item that is longer than a frame, in fragments.
-    takes_long_items: bool,
     /// Whether the link was notified and has not handled that yet.
     is_link_notified: bool,
 }
@@ -125,8 +120,7 @@ impl Queue {
                 waiting.add(item, flow, self.backlog);
                 continue;
             }
-            let may_split = waiting.takes_long_items;
-            match may_split.then(|| split_item(&item, self.room)).flatten() {
+            match split_item(&item, self.room) {
                 Some(fragments) => {
                     for fragment in fragments {
                         waiting.add(fragment, flow, self.backlog);
@@ -134,8 +128,7 @@ impl Queue {
                 }
                 None => tracing::error!(
                     group = ?item.group, size = item.size(),
-                    "a message is too large to be sent, and is dropped; update all nodes, and if \
-                     that does not help, please report it"
+                    "a message is too large to be sent, and is dropped; please report it"
                 ),
             }
         }
@@ -209,11 +202,10 @@ impl Queue {
     }
 
     /// Accepts items from now on, since there is a connection.
-    pub(super) fn open(&self, takes_long_items: bool) {
+    pub(super) fn open(&self) {
         let mut waiting = lock(&self.waiting);
         waiting.is_open = true;
         waiting.frame_target = self.room;
-        waiting.takes_long_items = takes_long_items;
     }
 
     /// Drops all items, which may be outdated when the peer is back, and accepts no more.
@@ -228,6 +220,7 @@ mod tests {
     use consensus_core::GroupId;
 
     use super::*;
+    use crate::config::constants::FRAME_BYTES_MAX;
 
     fn item(group: u64, length: usize) -> Item {
         Item { group: GroupId(group), kind: Kind::Message, bytes: Bytes::from(vec![7; length]) }
@@ -238,7 +231,7 @@ mod tests {
     #[test]
     fn groups_share_a_frame() {
         let queue = Queue::new(&Limits::REAL);
-        queue.open(false);
+        queue.open();
         let notifications = (0..1_000).filter(|group| queue.push(vec![item(*group, 25)])).count();
         assert_eq!(notifications, 1);
         let mut frame = Vec::new();
@@ -253,7 +246,7 @@ mod tests {
     #[test]
     fn other_kinds_wait() {
         let queue = Queue::new(&Limits::REAL);
-        queue.open(false);
+        queue.open();
         let early = Item { kind: Kind::Release, ..item(2, 5) };
         assert!(queue.push(vec![item(1, 25), early, item(3, 25)]));
         assert!(queue.has_waiting(Some(Kind::Release)));
@@ -271,7 +264,7 @@ mod tests {
     #[test]
     fn repeats_do_not_pile_up() {
         let queue = Queue::new(&Limits::REAL);
-        queue.open(false);
+        queue.open();
         for _ in 0..2 {
             queue.push(vec![item(1, 1 << 20), item(2, 25), item(3, 25), item(2, 25)]);
             let mut frame = Vec::new();
@@ -285,7 +278,7 @@ mod tests {
     #[test]
     fn flows_take_turns_on_a_slow_link() {
         let queue = Queue::new(&Limits::REAL);
-        queue.open(false);
+        queue.open();
         queue.note_written(100_000, Duration::from_secs(1));
         queue.push((10_000..11_000).map(|length| item(1, length)).collect());
         queue.push(vec![item(2, 25), Item { kind: Kind::Response, ..item(1, 30) }]);
@@ -318,7 +311,7 @@ mod tests {
     fn waiting_bytes_are_bounded() {
         let queue = Queue::new(&Limits::REAL);
         assert!(!queue.push(vec![item(1, 1)]));
-        queue.open(false);
+        queue.open();
         for group in 0..100 {
             queue.push(vec![item(group, 1 << 20)]);
         }

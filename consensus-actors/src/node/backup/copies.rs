@@ -29,7 +29,6 @@ use crate::{
         sync::lock,
     },
     group::{eventual::seed_commands, hosted::Group, replica::StateCopy},
-    net::transport::Feature,
     node::{Shared, peer_questions::Question},
     storage::{journal::FileDisk, snapshots::SaveState},
     surroundings::{DiskPath, Platform},
@@ -86,8 +85,7 @@ pub(crate) enum CopyRequest {
     /// Send the next piece of a copy.
     Read(String),
     Drop,
-    /// Copy this region at this index or a later one, which is the number in the answer. Only for
-    /// peers with [`Feature::Archives`].
+    /// Copy this region at this index or a later one, which is the number in the answer.
     MakeBase(NodeId, String, Index),
 }
 
@@ -273,15 +271,11 @@ pub(super) async fn mark_everywhere(
         if holder == node.id {
             return mark_here(node, &wanted).await;
         }
-        knows_archives(node, holder).then_some(())?;
+
         node.questions.ask_within(holder, &Question::Marks(wanted), MARK_TIME_LIMIT).await?
     });
     let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
     Some(answers.concat())
-}
-
-pub(super) fn knows_archives(node: &Shared, peer: NodeId) -> bool {
-    node.identity.features.has(peer, Feature::Archives) == Some(true)
 }
 
 fn holder_of(node: &Shared, group: &Group) -> Option<NodeId> {
@@ -310,9 +304,7 @@ pub(super) async fn copy_base(
     };
     // A replica that is far behind may need entries that no spool has.
     let earliest = group.read_index().await?;
-    let holder =
-        holder_of(node, group).filter(|holder| *holder == node.id || knows_archives(node, *holder));
-    let holder = holder.ok_or_else(|| refuse("it has no leader of this release".to_owned()))?;
+    let holder = holder_of(node, group).ok_or_else(|| refuse("it has no leader".to_owned()))?;
     let (index, state) = if holder == node.id {
         let (index, copy) = base_here(node, &name, earliest).await.map_err(refuse)?;
         (index, PendingState::Local(copy))

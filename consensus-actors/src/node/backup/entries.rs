@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{GroupId, NodeId, divergence::Verdict, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 
-use super::{copies::knows_archives, spool_files};
+use super::spool_files;
 use crate::{
     base::error::Result,
     group::spool::Entries,
@@ -63,7 +63,7 @@ pub(super) async fn collect(
         wanted.remove(&GroupId::named(&group.name));
     }
     for peer in members.iter().copied().filter(|member| *member != node.id) {
-        if !knows_archives(node, peer) || !node.identity.is_up(peer) {
+        if !node.identity.is_up(peer) {
             continue;
         }
         let question = Question::Entries(wanted.clone());

@@ -18,12 +18,8 @@ use super::{
     save::{self, Backup, Increment, Output, refusal},
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        sync::lock,
-    },
+    base::{error::Result, sync::lock},
     group::spool::Entries,
-    net::transport::Feature,
     node::{Shared, directory::members::known_members, seed::format::Part},
 };
 
@@ -152,7 +148,6 @@ async fn survey(node: &Arc<Shared>, positions: Positions) -> Result<Answer> {
         BTreeSet::from_iter(membership.members())
     };
     let members = Vec::from_iter(members);
-    check_releases(node, &members)?;
     let collected = entries::collect(node, &members, positions).await?;
     let is_voter = |member: &&NodeId| membership.is_empty() || membership.is_voter(**member);
     let answering = collected.processes.keys().filter(is_voter).count();
@@ -175,21 +170,6 @@ async fn survey(node: &Arc<Shared>, positions: Positions) -> Result<Answer> {
         }
     }
     Ok(Answer { entries: collected.entries, ..Answer::of(&survey) })
-}
-
-fn check_releases(node: &Shared, members: &[NodeId]) -> Result {
-    let is_old =
-        |member: &&NodeId| node.identity.features.has(**member, Feature::Archives) == Some(false);
-    let old = Vec::from_iter(members.iter().filter(is_old).map(NodeId::to_string));
-    if old.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "an archive needs release 0.1.4 of the framework on all nodes; update {}, and use \
-         `backup save` until then",
-        old.join(", ")
-    );
-    Err(Error::new(Code::NotYet, message))
 }
 
 async fn base(node: &Arc<Shared>, name: &str) -> Result<Answer> {

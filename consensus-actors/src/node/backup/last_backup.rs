@@ -13,7 +13,6 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::copies::knows_archives;
 use crate::{
     answers::BackupStatus,
     base::{error::Error, runtime::join_all, sync::lock},
@@ -70,8 +69,7 @@ impl LastBackup {
 
 pub(crate) async fn record_everywhere(node: &Shared, stored: Stored) {
     let question = Question::BackupStored(stored);
-    let mut peers = answering_peers(node);
-    peers.retain(|peer| knows_archives(node, *peer));
+    let peers = answering_peers(node);
     let told = join_all(peers.into_iter().map(|peer| node.questions.ask::<()>(peer, &question)));
     timeout(TIME_LIMIT, async { tokio::join!(record(node, stored), told) }).await.ok();
 }

@@ -21,7 +21,7 @@ use tokio::{
 use crate::{
     base::sync::lock,
     group::write_pause::{PAUSE_DEFAULT, PAUSE_MAX, WritePause},
-    net::transport::{Feature, GroupReceiver, Identity, Item, Kind, Links},
+    net::transport::{GroupReceiver, Identity, Item, Kind, Links},
     node::decisions::acceptor_sets::AcceptorSets,
 };
 
@@ -122,7 +122,7 @@ impl BackupPeers {
     /// a majority answers. After a timeout, the result says which answers are missing.
     pub(crate) async fn inventory(&self, acceptors: &Members) -> Inventory {
         let own_id = self.identity.node;
-        let peers = self.identity.features.peers().count();
+        let peers = self.identity.greeted.peers().count();
         let rounds = (ANSWER_TIMEOUT.as_millis() / ASK_EVERY.as_millis()) as usize;
         let messages_per_answer = DECISIONS_MAX / NAMES_MAX + 1;
         // `on_message` drops what does not fit, so there is room for the answers of all rounds.
@@ -177,7 +177,7 @@ impl BackupPeers {
 
     fn present(&self) -> impl Iterator<Item = NodeId> {
         self.identity
-            .features
+            .greeted
             .peers()
             .filter(|peer| self.identity.failure_detector.is_present(*peer))
     }
@@ -186,16 +186,14 @@ impl BackupPeers {
         self.send_together(peer, std::slice::from_ref(message));
     }
 
-    /// Sends messages over one connection, so that none arrives without those before it. Nothing is
-    /// sent to a peer unless its release is known to support backups.
+    /// Sends messages over one connection, so that none arrives without those before it.
     fn send_together(&self, peer: NodeId, messages: &[Message]) {
         let item = |message| {
             let bytes = rmp_serde::to_vec_named(message).expect("it has plain values").into();
             Item { group: Self::address(), kind: Kind::Message, bytes }
         };
-        if self.identity.features.has(peer, Feature::Backups) == Some(true) {
-            self.links.send(peer, messages.iter().map(item).collect());
-        }
+
+        self.links.send(peer, messages.iter().map(item).collect());
     }
 
     /// Serves a peer that takes a backup, by pausing or resuming local writes, or by listing this

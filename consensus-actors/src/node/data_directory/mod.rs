@@ -236,9 +236,9 @@ impl Store for DataDirectory {
         self.shared.change(IdentityFile::require_newer_release)
     }
 
-    fn try_allow_chained_rows(&self, is_due: bool) -> bool {
+    fn try_allow_chained_rows(&self) -> bool {
         let is_recorded = lock(&self.shared.identity_file).has_chained_rows();
-        is_recorded || (is_due && self.shared.change(IdentityFile::set_has_chained_rows).is_ok())
+        is_recorded || self.shared.change(IdentityFile::set_has_chained_rows).is_ok()
     }
 }
 

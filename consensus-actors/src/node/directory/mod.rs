@@ -16,8 +16,7 @@ use std::{
 };
 
 use consensus_core::{
-    GroupId, Membership, NodeId,
-    codec::DecodeError,
+    GroupId, Membership,
     directory::{Directory, Origin},
     journal::Recovered,
     sorted::SortedMap,
@@ -33,7 +32,7 @@ use crate::{
     base::{error::Result, sync::lock},
     config::{Settings, constants::directory_id},
     group::hosted::{Group, Log},
-    net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
+    net::transport::Identity,
     node::{
         Shared, data_directory::IdentityStore, hosting::quorums::QuorumReports, regions::Regions,
         seed::Seed,
@@ -246,36 +245,6 @@ impl LocalDirectory {
             lock(&self.origins).insert(group, origin);
         }
         Ok(())
-    }
-}
-
-/// Receives the items of a group that waits for its origin.
-///
-/// A peer of an earlier release cannot be asked. If its roles write to this node, the group has
-/// begun with the founders. Only a founder of a changed cluster gets messages of a group that waits
-/// for founders that are gone.
-pub(super) struct WaitingInput {
-    pub(super) directory: std::sync::Weak<LocalDirectory>,
-    pub(super) receiver: Arc<dyn GroupReceiver>,
-}
-
-impl GroupReceiver for WaitingInput {
-    /// Passes the items on to the group. A protocol message from a peer whose release has no
-    /// directory also ends the group's wait: such a peer cannot be asked for the origin, but it
-    /// runs only groups that began with the founders.
-    fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        if let Some(directory) = self.directory.upgrade()
-            && (directory.founders.is_empty() || directory.may_use_founders())
-            && directory.identity.features.has(from, Feature::Directory) == Some(false)
-            && let Some(item) = items.iter().find(|item| item.kind == Kind::Message)
-        {
-            directory.learn([(item.group, Origin::Founders)].into()).ok();
-        }
-        self.receiver.deliver(from, items)
-    }
-
-    fn set_presence(&self, peer: NodeId, present: bool) {
-        self.receiver.set_presence(peer, present);
     }
 }
 

@@ -27,7 +27,6 @@ use crate::{
         calls::call::Call,
         hosted::{HostedType, Log},
     },
-    net::transport::Feature,
     node::{
         Shared,
         decisions::acceptor_sets::{self, follow_acceptors},
@@ -311,13 +310,8 @@ impl LocalDirectory {
             .await
     }
 
-    /// Begins to replace a set of acceptors, if all members know that command.
+    /// Begins to replace a set of acceptors.
     pub(in crate::node) async fn close_acceptors(&self, set: u64) -> Result {
-        const CLOSING_FROM: u32 = 8;
-        if self.log.get().is_none_or(|log| log.status.versions().framework < CLOSING_FROM) {
-            let message = "a member cannot replace the acceptors on request; update all members";
-            return Err(Error::new(Code::NotYet, message));
-        }
         self.send(&Command::CloseAcceptors(set)).await
     }
 
@@ -396,17 +390,13 @@ pub(in crate::node) fn origins(node: &Shared, groups: &[GroupId]) -> Origins {
     Origins { known, waiting, view: may_found(node, directory).then(|| known_members(node)) }
 }
 
-/// Waits until the directory has all nodes enrolled, if all are up and know of directories.
+/// Waits until the directory has all nodes enrolled, if all are up.
 /// A member that leaves before that would take its votes as an acceptor with it.
 pub(crate) async fn await_directory(node: &Shared, until: Instant) {
     let Some(directory) = &node.directory else { return };
-    let can_enroll = |member: NodeId| {
-        let has_feature = node.identity.features.has(member, Feature::Directory) == Some(true);
-        member == node.id || (has_feature && node.identity.failure_detector.is_present(member))
-    };
     while Instant::now() < until
         && !directory.state().is_some_and(|state| state.is_complete())
-        && known_members(node).members().all(can_enroll)
+        && known_members(node).members().all(|member| node.identity.is_up(member))
     {
         sleep(BUSY_PAUSE).await;
     }

@@ -33,7 +33,6 @@ use crate::{
         error::{Code, Error, Result},
         runtime::join_all,
     },
-    net::transport::Feature,
     node::{
         Shared,
         directory::members::known_members,
@@ -135,13 +134,8 @@ async fn ask(node: &Arc<Shared>, member: NodeId, step: ErasureStep) -> Option<Pr
     if member == node.id {
         return Some(serve(node, step));
     }
-    if !node.identity.features.has(member, Feature::Erasure)? {
-        return Some(Progress::Refused(OLD_RELEASE.to_owned()));
-    }
     node.questions.ask_within(member, &Question::Erase(step), ANSWER_AFTER).await
 }
-
-const OLD_RELEASE: &str = "its release of the framework is too old; update it to 0.1.4 or later";
 
 /// Returns `None` while the members change.
 fn members(node: &Shared) -> Option<Vec<NodeId>> {
@@ -160,9 +154,6 @@ async fn check_members(node: &Shared) -> Result {
                 "{peer} is down, so its files cannot be erased; start it, or replace it and destroy \
                  its data directory"
             )));
-        }
-        if node.identity.features.has(peer, Feature::Erasure) == Some(false) {
-            return Err(refusal(format!("{peer} cannot erase: {OLD_RELEASE}")));
         }
     }
     Ok(())

@@ -17,7 +17,6 @@ use tokio::{
 
 use crate::{
     base::error::{Code, Error, Result},
-    net::transport::Feature,
     node::{
         Node, Shared,
         decisions::acceptor_sets::id_in_set,
@@ -141,8 +140,7 @@ async fn find_abandoned(node: &Shared, branches: &[BranchInfo]) -> Option<Vec<Tr
     let ids = lasting.map(|branch| branch.id).take(ASKED_MAX).collect();
     let mut abandoned = node.transactions.running.exclude_from(ids);
     for peer in answering_peers(node) {
-        let can_tell = node.identity.features.has(peer, Feature::RunningTransactions)?;
-        if abandoned.is_empty() || !can_tell {
+        if abandoned.is_empty() {
             return None;
         }
         let question = Question::NotRunning(abandoned);

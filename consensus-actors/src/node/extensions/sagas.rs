@@ -12,7 +12,6 @@ use tokio::sync::oneshot;
 
 use crate::{
     base::sync::lock,
-    net::transport::Feature,
     node::{Shared, peer_questions::Question},
 };
 
@@ -62,9 +61,7 @@ pub(crate) async fn last_saga_errors(
     sagas: Vec<SagaId>,
 ) -> Vec<Option<String>> {
     let leader = node.catalog.group(group).ok().and_then(|group| group.status().leader);
-    let knows_question =
-        |peer: &_| node.identity.features.has(*peer, Feature::SagaErrors) == Some(true);
-    let Some(peer) = leader.filter(|leader| *leader != node.id).filter(knows_question) else {
+    let Some(peer) = leader.filter(|leader| *leader != node.id) else {
         return node.sagas.last_errors(group, sagas).await;
     };
     let question = Question::SagaErrors { group: group.to_owned(), sagas };

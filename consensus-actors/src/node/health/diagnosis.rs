@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
+use consensus_core::{NodeId, sorted::SortedMap};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -16,7 +16,7 @@ use crate::{
     base::{runtime, sync::lock},
     config::{sharding::family_or_own_name, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
-    net::transport::{Feature, PeerAuth, PeerHealth},
+    net::transport::{PeerAuth, PeerHealth},
     node::{
         Shared,
         directory::{is_pending, why_group_cannot_begin},
@@ -68,13 +68,12 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
     let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
     let probes = runtime::join_all(probes).await.into_iter().collect();
     let detector = &node.identity.failure_detector;
-    let features = &node.identity.features;
-    let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| Peer {
-        id: peer.number(),
-        clock_offset_ms: health.get(&peer).map(|health| health.clock_offset_ms),
-        is_older: features.has(peer, Feature::Directory) == Some(false),
-        relay: detector.relay_to(peer).map(NodeId::number),
-    });
+    let peers =
+        node.identity.greeted.peers().filter(|peer| detector.is_present(*peer)).map(|peer| Peer {
+            id: peer.number(),
+            clock_offset_ms: health.get(&peer).map(|health| health.clock_offset_ms),
+            relay: detector.relay_to(peer).map(NodeId::number),
+        });
     let peers = peers.collect();
     let mut status = describe_node(node);
     let listed_keys = node.identity.auth.as_ref().map(|auth| auth.keys().keyring);
@@ -129,7 +128,7 @@ impl Phase1Sizes {
         let membership = group.status().membership;
         let voters = membership.voters();
         let rule = lock(&group.log.status.quorum_rule).clone()?;
-        let own_report = rule.reports.get(&node).copied().flatten();
+        let own_report = rule.reports.get(&node).copied();
         Some(Self {
             in_force: rule.expected(voters)?.prepare(),
             configured: rule.phase1.among(voters),
@@ -161,11 +160,7 @@ fn probe(
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);
     let unfit = why_group_cannot_begin(node, &name);
     let obstacle = unfit.or_else(|| readiness::obstacle(node, &name, group, health));
-    // A leader of the first release does not know the query.
-    let can_read = is_served
-        && group.family.is_none()
-        && obstacle.is_none()
-        && group.log.status.versions().framework >= TRANSACTIONS_FROM;
+    let can_read = is_served && group.family.is_none() && obstacle.is_none();
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed = numbers(status.membership.retired());
     let phase1 = Phase1Sizes::of(node.id, group);

@@ -33,8 +33,7 @@ use crate::{
         write_pause::WritePause,
     },
     net::transport::{
-        Dialer, Dispatch, FailureDetector, Features, Links, PeerAuth, PeerTable, Reports, SeedId,
-        Standing,
+        Dispatch, FailureDetector, Greeted, Links, PeerAuth, PeerTable, Reports, SeedId, Standing,
     },
     node::{
         Shared,
@@ -72,8 +71,7 @@ pub(crate) struct NodeActor {
     pub(in crate::node) links: Links,
     pub(in crate::node) dispatch: Dispatch,
     pub(in crate::node) failure_detector: FailureDetector,
-    pub(in crate::node) features: Features,
-    pub(in crate::node) network: Arc<Dialer>,
+    pub(in crate::node) greeted: Greeted,
     pub(in crate::node) reports: Reports,
     pub(in crate::node) threads: GroupThreads,
     pub(in crate::node) groups: Arc<Groups>,

@@ -34,7 +34,6 @@ use crate::{
     },
     config::table::{ELECTION_TIMEOUT, HEARTBEAT},
     group::{region::ShardedFamily, role_slot::RoleSlot, status::GroupStatus},
-    net::transport::Feature,
     node::{
         Shared, data_directory::IdentityStore, directory::LocalDirectory, peer_questions::Question,
     },
@@ -82,7 +81,6 @@ impl NodeActor {
         let family = new.region.as_ref().and_then(|(region, _)| region.group.family.clone());
         if family.as_ref().is_some_and(|family| family.is_placed())
             || new.region.as_ref().is_some_and(|(_, replica)| replica.generation > 0)
-            || self.surroundings.limits.framework_version < Feature::Quorums.since()
             || KnownBug::OwnQuorumsUsed.is_back()
         {
             return Ok(None);
@@ -101,7 +99,7 @@ impl NodeActor {
             return Err(Error::new(Code::Config, message));
         }
         let mut rule = QuorumRule::begin(config);
-        rule.reports.extend(stored.phase1_of_peers.iter().map(|(peer, size)| (*peer, Some(*size))));
+        rule.reports.extend(stored.phase1_of_peers.iter().map(|(peer, size)| (*peer, *size)));
         if stored.phase1.is_some_and(|first| first != rule.phase1) {
             tracing::warn!(
                 node = %self.settings.id, group = name,
@@ -155,7 +153,7 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
         }
         has_failed = stored.is_err();
         lock(&reports.groups).values_mut().for_each(Subscriber::keep_current);
-        let peers = node.identity.features.peers().filter(|peer| node.identity.is_up(*peer));
+        let peers = node.identity.greeted.peers().filter(|peer| node.identity.is_up(*peer));
         runtime::join_all(peers.map(|peer| ask_peer(&node, reports, peer, limit))).await;
         sleep(pause).await;
     }
@@ -166,13 +164,10 @@ async fn ask_peer(node: &Shared, reports: &QuorumReports, peer: NodeId, limit: D
     if groups.is_empty() {
         return;
     }
-    if node.identity.features.has(peer, Feature::Quorums) == Some(false) {
-        return groups.iter().for_each(|group| reports.record(group, peer, None));
-    }
     let question = Question::Phase1(groups);
     let answer = node.questions.ask_within::<Vec<(String, Phase1)>>(peer, &question, limit).await;
     for (group, size) in answer.unwrap_or_default() {
-        reports.record(&group, peer, Some(size));
+        reports.record(&group, peer, size);
     }
 }
 
@@ -194,7 +189,7 @@ impl QuorumReports {
         });
         for (group, _) in &missing {
             if let Some(size) = store.settings_of(group).phase1 {
-                self.record(group, node, Some(size));
+                self.record(group, node, size);
             }
         }
         written
@@ -206,10 +201,10 @@ impl QuorumReports {
         let mut differing = Vec::new();
         for (name, group) in lock(&self.groups).iter() {
             let Some(rule) = &group.rule else { continue };
-            let Some(Some(own)) = rule.reports.get(&node) else { continue };
-            if rule.reports.values().flatten().any(|size| size != own) {
+            let Some(own) = rule.reports.get(&node) else { continue };
+            if rule.reports.values().any(|size| size != own) {
                 let of_peers = rule.reports.iter().filter(|(peer, _)| **peer != node);
-                let known = of_peers.filter_map(|(peer, size)| Some((*peer, (*size)?)));
+                let known = of_peers.map(|(peer, size)| (*peer, *size));
                 differing.push((name.clone(), SortedMap::from_iter(known)));
             }
         }
@@ -229,7 +224,7 @@ impl QuorumReports {
         for (name, group) in lock(&self.groups).iter() {
             // The setting of a group that waits for its first members can still be corrected.
             if let Some(rule) = &group.rule
-                && rule.reports.get(&node).is_none_or(Option::is_none)
+                && !rule.reports.contains_key(&node)
                 && !group.status.awaits_roles()
             {
                 missing.push((name.clone(), rule.phase1));
@@ -238,7 +233,7 @@ impl QuorumReports {
         missing
     }
 
-    fn record(&self, group: &str, node: NodeId, report: Option<Phase1>) {
+    fn record(&self, group: &str, node: NodeId, report: Phase1) {
         let mut groups = lock(&self.groups);
         let Some(group) = groups.get_mut(group) else { return };
         let Some(rule) = &mut group.rule else { return };

@@ -121,7 +121,6 @@ impl NodeActor {
             clock: self.time.clone(),
             records: self.records.clone(),
             links: self.links.clone(),
-            features: self.features.clone(),
             peer_table: self.peer_table.clone(),
             log: Arc::clone(&log),
         };

@@ -42,7 +42,7 @@ use crate::{
         wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
     net::transport::{Arena, GroupReceiver},
-    node::{directory::WaitingInput, regions::HostedRegion, seed::Seed},
+    node::{regions::HostedRegion, seed::Seed},
     storage::{rows::SeedPart, snapshots::Open},
     surroundings::Thread,
     transactions::carry_out,
@@ -376,9 +376,8 @@ impl NodeActor {
             protocol: Arc::clone(&protocol),
             groups: Arc::downgrade(&self.groups),
             links: self.links.clone(),
-            features: self.features.clone(),
+            greeted: self.greeted.clone(),
             failure_detector: self.failure_detector.clone(),
-            network: Arc::clone(&self.network),
             peer_table: self.peer_table.clone(),
             seed_id: self.seed_id.clone(),
             kind,
@@ -470,10 +469,8 @@ impl NodeActor {
         self.peer_table.update_membership(group, &Membership::default());
         status.set_awaits_roles(true);
         let first = directory.wait(name, &self.settings);
-        let directory = Arc::downgrade(directory);
         let groups = Arc::clone(&self.groups);
-        groups
-            .connect(group, Arc::new(WaitingInput { directory, receiver: Arc::clone(&receiver) }));
+        groups.connect(group, receiver);
         crate::base::runtime::spawn(async move {
             let Ok(first) = first.await else { return };
             // The group may have been stopped meanwhile.
@@ -481,7 +478,6 @@ impl NodeActor {
                 status.set_first_members(first.clone());
                 start(Some(first));
                 status.set_awaits_roles(false);
-                groups.connect(group, receiver);
             }
         });
     }

@@ -137,8 +137,7 @@ pub(crate) fn assemble(
         },
         clock,
         failure_detector: identity.failure_detector.clone(),
-        features: identity.features.clone(),
-        network: Arc::clone(&network),
+        greeted: identity.greeted.clone(),
         time,
         reports: identity.reports.clone(),
         surroundings: surroundings.clone(),
@@ -235,7 +234,7 @@ fn serve_peer_requests(
         actor.time.clone(),
         transactions,
         actor.links.clone(),
-        actor.features.clone(),
+        actor.greeted.clone(),
         actor.failure_detector.clone(),
         first_number,
     );

@@ -64,7 +64,7 @@ use crate::{
     net::{
         keys::Keys,
         transport::{
-            DiskCheck, Disks, FailureDetector, Features, Identity, Links, PeerAuth, PeerTable,
+            DiskCheck, Disks, FailureDetector, Greeted, Identity, Links, PeerAuth, PeerTable,
             Reports, SeedId, check_previous_address,
         },
     },
@@ -87,10 +87,10 @@ use crate::{
     },
     storage::{
         group_files::{read_names, snapshot_directory},
-        journal::{FileDisk, JournalActor, PARKING_FROM, ParkingPlace},
+        journal::{FileDisk, JournalActor, ParkingPlace},
         snapshots::{Archive, SnapshotDisk, SnapshotDisks},
     },
-    surroundings::{DiskPath, Limits, Platform, Surroundings, Thread, Workers, network::Listener},
+    surroundings::{DiskPath, Limits, Platform, Surroundings, Thread, network::Listener},
 };
 
 /// The names of the threads that every node has.
@@ -351,7 +351,7 @@ impl Start {
             public_http: ports.http.public.as_ref().and_then(|port| port.local_addr().ok()),
         };
         let (shared, mut tasks) = assemble(deps, ports.peer)?;
-        shared.records.set_parking_place(parking_place(&shared, data.clone(), workers));
+        shared.records.set_parking_place(ParkingPlace { data: data.clone(), workers });
         let servers = (ports.serve_http)(ports.http, Arc::clone(&shared))?;
         tasks.extend(spawn_upkeep(&shared, opened.previous_address));
         let disks = shared.identity.reports.disks().clone();
@@ -370,16 +370,6 @@ impl Start {
         });
         Ok(shared)
     }
-}
-
-/// Returns the place for the records of groups that the node does not host.
-fn parking_place(shared: &Shared, data: DiskPath, workers: Workers) -> ParkingPlace {
-    let groups = Arc::downgrade(&shared.groups);
-    let is_open = move || {
-        let hosted = groups.upgrade().map(|groups| groups.all()).unwrap_or_default();
-        hosted.values().any(|group| group.log.status.versions().framework >= PARKING_FROM)
-    };
-    ParkingPlace { data, workers, is_open: Box::new(is_open) }
 }
 
 /// Starts the tasks that only a node with a data directory has.
@@ -494,7 +484,7 @@ fn build_identity(
         address: identity_file.address.as_deref().map(Arc::from),
         peer_table,
         failure_detector: FailureDetector::new(time_limit),
-        features: Features::default(),
+        greeted: Greeted::default(),
         reports,
         disk_check,
         auth: keys.map(|keys| PeerAuth::new(keys, &settings.cluster, settings.id)),

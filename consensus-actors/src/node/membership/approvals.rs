@@ -22,10 +22,7 @@ use crate::{
     base::error::{Code, Error, Result},
     config::table::KEYS,
     group::status::EpochKeys,
-    net::{
-        keys::Keys,
-        transport::{Feature, PeerAuth},
-    },
+    net::{keys::Keys, transport::PeerAuth},
     node::{
         Shared,
         data_directory::IdentityStore,
@@ -444,9 +441,7 @@ pub(super) async fn missing_approvers(node: &Shared, next: &Keyring) -> Vec<Node
 
 /// Returns whether the owner of a peer has approved a keyring; `None` if the peer does not answer.
 async fn ask_for_approval(node: &Shared, peer: NodeId, digest: [u8; 32]) -> Option<bool> {
-    let can_answer = answering_peers(node).contains(&peer)
-        && node.identity.features.has(peer, Feature::Epochs) == Some(true);
-    if !can_answer {
+    if !answering_peers(node).contains(&peer) {
         return None;
     }
     node.questions.ask_within(peer, &Question::HasApproved(digest), ANSWER_TIMEOUT).await

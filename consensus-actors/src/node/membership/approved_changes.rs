@@ -20,7 +20,7 @@ use crate::{
         known_bugs::KnownBug,
     },
     group::{hosted::Group, status::EpochKeys},
-    net::transport::{Feature, PeerAuth},
+    net::transport::PeerAuth,
     node::Shared,
 };
 
@@ -133,13 +133,6 @@ async fn check_next_epoch(
     let approvers = approvers(node, present, next).await;
     if approvers.len() < present.quorum() {
         return Err(format!("{}; {APPROVE_ELSEWHERE}", describe_approvals(&approvers, present)));
-    }
-    let skips_epoch = history.after(present.epoch()) != Some(next);
-    let can_skip = |approver: &&NodeId| {
-        node.identity.features.has(**approver, Feature::SkippedEpochs) != Some(false)
-    };
-    if skips_epoch && approvers.iter().filter(can_skip).count() < present.quorum() {
-        return Err("too few nodes have a release that can skip an epoch; update them first".into());
     }
     Ok(())
 }

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
     Capability, ChangeError, GroupId, Membership, NodeId, Outcome, client::Admin,
-    releases::EPOCHS_FROM,
 };
 use tokio::time::Instant;
 
@@ -28,7 +27,7 @@ use crate::{
     },
     config::{constants::DIRECTORY, protocols::Protocol},
     group::hosted::Group,
-    net::transport::{Feature, Standing},
+    net::transport::Standing,
     node::{
         Shared,
         directory::{
@@ -453,7 +452,7 @@ async fn check_change(
     }
     let mut groups = Vec::new();
     for (name, group) in affected_groups(node, change_request, scope)? {
-        check_protocol(node, change_request, &group)?;
+        check_protocol(change_request, &group)?;
         groups.push((name, group.status().membership, Some(group)));
     }
     if groups.is_empty() {
@@ -568,30 +567,22 @@ fn effect_in_force(
     survey: &Survey,
 ) -> Result<Option<Effect>> {
     let is_byzantine = group.protocol.is_byzantine();
-    // Under PBFT, a node whose release cannot follow the change counts as down. It is not a reason
-    // to refuse, since a faulty node could claim such a release.
-    let can_follow = |member| {
-        let is_outdated = node.identity.features.has(member, Feature::Epochs) == Some(false);
-        node.identity.is_up(member) && !(is_byzantine && is_outdated)
-    };
+    let is_up = |member| node.identity.is_up(member);
     let takes_part = |member| {
         // The change is not done before the incoming member does.
         let is_incoming = change_request.incoming_member() == Some(member);
-        can_follow(member)
-            && can_write(node, member)
-            && (is_incoming || !survey.is_idle(member, group))
+        is_up(member) && can_write(node, member) && (is_incoming || !survey.is_idle(member, group))
     };
     let effect_with = |is_up: &dyn Fn(NodeId) -> bool| {
         let effect = change_request.effect_on(Some(group), members, is_up);
         effect.map_err(|error| refusal_of(change_request, &group.name, &error))
     };
-    if is_byzantine && let Some(Effect { after, .. }) = effect_with(&can_follow)? {
+    if is_byzantine && let Some(Effect { after, .. }) = effect_with(&is_up)? {
         let refusal =
             |reason: String| Error::new(Code::BadChange, format!("{change_request}: {reason}"));
         Protocol::Pbft.check_group(after.voters as u64, None).map_err(refusal)?;
         if after.failures_tolerated().is_none() {
-            let too_few = "too few of the new members would be up with this release for a quorum \
-                           of pbft; start or update the others first";
+            let too_few = "too few of the new members would be up for a quorum of pbft; start the others first";
             return Err(refusal(too_few.into()));
         }
     }
@@ -609,7 +600,7 @@ fn effect_in_force(
 
 /// Checks that a group's protocol allows a change. The group would refuse it too, but other groups
 /// would have made it by then.
-fn check_protocol(node: &Shared, change_request: &MembershipRequest, group: &Group) -> Result {
+fn check_protocol(change_request: &MembershipRequest, group: &Group) -> Result {
     let name = &group.name;
     if let Some(capability) = change_request.needed_capability() {
         let refusal = |reason| Error::new(Code::BadChange, format!("in group {name:?}: {reason}"));
@@ -620,22 +611,6 @@ fn check_protocol(node: &Shared, change_request: &MembershipRequest, group: &Gro
     let limit = group.protocol.voters_max();
     if effect.after.voters > limit {
         return Err(Error::of_change(&ChangeError::TooManyVoters { limit }, name));
-    }
-    let is_down = |member| !node.identity.is_up(member);
-    let removes_dead_member = change_request.removed_member().is_some_and(is_down);
-    let holds_change_back = |member| {
-        if is_down(member) {
-            !removes_dead_member
-        } else {
-            node.identity.features.has(member, Feature::Epochs) == Some(false)
-        }
-    };
-    if group.protocol.is_leaderless()
-        && group.log.status.has_caught_up()
-        && group.log.status.versions().framework < EPOCHS_FROM
-        && members.members().any(holds_change_back)
-    {
-        return Err(Error::of_change(&ChangeError::Updating, name));
     }
     Ok(())
 }

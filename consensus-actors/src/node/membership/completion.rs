@@ -64,7 +64,7 @@ async fn why_groups_lag(
             && only.is_none_or(|wanted| name == wanted)
             && group.status().membership.is_member(node.id)
             && !is_pending(node, &name, &group);
-        if is_concerned && !eventual::has_quorum(node, request, &group, &survey) {
+        if is_concerned && !eventual::has_quorum(request, &group, &survey) {
             return Some(format!(
                 "the voters of {name:?} are copying its data; if this lasts, start those that are \
                  down"

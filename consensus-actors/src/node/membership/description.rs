@@ -5,7 +5,6 @@ use super::{
     eventual,
     margin::weakest_region,
     request::{MemberRole, MembershipRequest},
-    survey::is_older,
 };
 use crate::node::Shared;
 
@@ -69,9 +68,7 @@ fn warn_of_loss(
     affected: &[AffectedGroup],
 ) -> String {
     let Some(old) = change_request.removed_member() else { return String::new() };
-    let is_updating =
-        node.identity.peer_table.peer_ids().into_iter().any(|peer| is_older(node, peer));
-    let hands_over = eventual::can_hand_over(node, old) && !is_updating;
+    let hands_over = eventual::can_hand_over(node, old);
     let groups = affected.iter().filter_map(AffectedGroup::unchanged_eventual);
     match &groups.map(|group| group.name.as_str()).collect::<Vec<_>>()[..] {
         [] => String::new(),

@@ -14,7 +14,7 @@ use consensus_core::{NodeId, eventual::Members};
 use super::{
     margin::can_write,
     request::{MemberRole, MembershipRequest},
-    survey::{Survey, is_older},
+    survey::Survey,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -99,14 +99,14 @@ pub(super) fn next_step(
             !node.identity.is_up(old) && pulled_ago.is_some_and(|ago| ago < RETURN_TIMEOUT);
         return (was_handing_over && may_return).then_some(Step::Wait);
     }
-    if !has_quorum(node, request, group, survey) {
+    if !has_quorum(request, group, survey) {
         return Some(Step::Wait);
     }
     if members.is_voter(old) {
         return Some(Step::Change(MembershipRequest::Demote { node: old }));
     }
     let is_cut_off_next = request.removed_member().is_some();
-    (is_cut_off_next && !is_copied(node, old, group, survey)).then_some(Step::Wait)
+    (is_cut_off_next && !is_copied(old, group, survey)).then_some(Step::Wait)
 }
 
 fn votes_in_cluster(node: &Shared, member: NodeId) -> bool {
@@ -120,18 +120,10 @@ fn storing_voters(group: &Group) -> Vec<NodeId> {
 
 /// Returns whether the replicas have followed the group's log, and a majority of the voters that
 /// stay has the data. A new voter must be among them.
-pub(super) fn has_quorum(
-    node: &Shared,
-    request: &MembershipRequest,
-    group: &Group,
-    survey: &Survey,
-) -> bool {
+pub(super) fn has_quorum(request: &MembershipRequest, group: &Group, survey: &Survey) -> bool {
     let voters = storing_voters(group);
-    let has_followed_here = group.status().membership.is_witness(node.id)
-        || survey.data_of(node.id, group).is_some_and(|data| data.voters == voters);
-    let counts = |voter: NodeId| match survey.data_of(voter, group) {
-        Some(data) => data.is_counted && data.voters == voters,
-        None => is_older(node, voter) && node.identity.is_up(voter) && has_followed_here,
+    let counts = |voter: NodeId| {
+        survey.data_of(voter, group).is_some_and(|data| data.is_counted && data.voters == voters)
     };
     let mut staying = voters.clone();
     staying.retain(|voter| Some(*voter) != request.outgoing_member());
@@ -140,15 +132,13 @@ pub(super) fn has_quorum(
 }
 
 /// Returns whether a majority of the voters has all writes that the learner `old` has acknowledged.
-fn is_copied(node: &Shared, old: NodeId, group: &Group, survey: &Survey) -> bool {
+fn is_copied(old: NodeId, group: &Group, survey: &Survey) -> bool {
     let Some(leaving_for) = survey.data_of(old, group).and_then(|data| data.leaving_for) else {
-        return is_older(node, old);
+        return false;
     };
-    let has_pulled = |voter: NodeId| match survey.data_of(voter, group) {
-        Some(data) => {
-            data.pulled_ago.is_some_and(|ago| ago.saturating_add(survey.duration) < leaving_for)
-        }
-        None => is_older(node, voter) && node.identity.is_up(voter),
+    let has_pulled = |voter: NodeId| {
+        let pulled_ago = survey.data_of(voter, group).and_then(|data| data.pulled_ago);
+        pulled_ago.is_some_and(|ago| ago.saturating_add(survey.duration) < leaving_for)
     };
     is_majority(&storing_voters(group), has_pulled)
 }

@@ -10,7 +10,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime,
     },
-    net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
+    net::transport::{NodeInfo, PeerRejection, Standing, query_address},
     node::{
         Shared,
         decisions::acceptor_sets::protocol_id,
@@ -69,30 +69,16 @@ pub(super) async fn check_new_node(
 /// Checks that the release of a new node knows all rules that the cluster uses. Its replicas would
 /// stop otherwise, possibly after it has replaced a member that served.
 fn check_release(node: &Shared, info: &NodeInfo, address: &str) -> Result {
-    let id = info.node;
-    let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
-    let framework = latest_framework_in_use(node);
-    let has_directory = has_directory(node);
-    if info.is_of_first_release() && (has_directory || framework > Versions::FIRST.framework) {
-        return refused(format!(
-            "{id} at {address} runs the first release of this framework, which does not know the \
-             rules that this cluster uses; start a later release there, then call again"
-        ));
-    }
-    let needs_epochs = node.identity.auth.is_some()
-        || node.groups.all().values().any(|group| group.protocol.is_leaderless());
     // A node reports its version only as a member. Until then, its features tell.
-    let knows_framework = Feature::required_by(framework).all(|feature| info.has(feature));
-    if !knows_framework
-        || (has_directory && !info.has(Feature::Directory))
-        || (needs_epochs && !info.has(Feature::Epochs))
-    {
-        return refused(format!(
-            "{id} at {address} runs an earlier release of this framework than the members; start \
-             their release there, then call again"
-        ));
+    if info.knows(Versions::of_framework(latest_framework_in_use(node))) {
+        return Ok(());
     }
-    Ok(())
+    let message = format!(
+        "{} at {address} runs an earlier release of this framework than the members; start their \
+         release there, then call again",
+        info.node
+    );
+    Err(Error::new(Code::CannotJoin, message))
 }
 
 /// The directory counts too, since this node may have no replica of any other group.

@@ -17,7 +17,6 @@ use crate::{
         eventual::actor::{DataReport, ReportData},
         hosted::Group,
     },
-    net::transport::Feature,
     node::{
         Shared,
         directory::has_begun,
@@ -167,13 +166,8 @@ pub(in crate::node) async fn probe_own_disk(node: &Shared) {
 pub(super) fn surveyed_peers(node: &Shared) -> Vec<NodeId> {
     let members = node.identity.peer_table.peer_ids();
     let mut peers = answering_peers(node);
-    peers.retain(|peer| members.contains(peer) && !is_older(node, *peer));
+    peers.retain(|peer| members.contains(peer));
     peers
-}
-
-/// Returns whether the release of a peer does not know the question.
-pub(super) fn is_older(node: &Shared, peer: NodeId) -> bool {
-    node.identity.features.has(peer, Feature::Surveys) == Some(false)
 }
 
 pub(in crate::node) async fn own_answer(node: &Shared, leaving: Option<NodeId>) -> Answer {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use consensus_core::{
     directory::{self, Directory},
-    regions::{ADD_REGIONS_FROM, Command, NodeRecord, RegionKeys, root_of},
+    regions::{Command, NodeRecord, RegionKeys, root_of},
 };
 use serde::Serialize;
 
@@ -102,8 +102,7 @@ fn inherit(directory: &LocalDirectory, splits: &Splits) -> Vec<Command> {
 }
 
 /// Returns the commands that add the regions with which a family begins, as far as the map lacks
-/// them. `AddFamily` carries as many as fit into one log entry. The rest follow in `AddRegions`, if
-/// the directory runs a version that knows this command.
+/// them. `AddFamily` carries as many as fit into one log entry. The rest follow in `AddRegions`.
 fn add_first_regions(
     node: &Shared,
     directory: &LocalDirectory,
@@ -132,8 +131,7 @@ fn add_first_regions(
         let Some(regions) = parts.next() else { return Vec::new() };
         return vec![Command::AddFamily { by, family: family.clone(), regions, replicas }];
     }
-    let version = directory.log.get().map_or(0, |log| log.status.versions().framework);
-    if version < ADD_REGIONS_FROM || !map.may_add_regions(by, family, state.members()) {
+    if !map.may_add_regions(by, family, state.members()) {
         return Vec::new();
     }
     parts

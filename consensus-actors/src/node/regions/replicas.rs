@@ -8,7 +8,7 @@ use std::{
 
 use consensus_core::{
     client::Admin,
-    directory::{Directory, Origin},
+    directory::Directory,
     regions::{Reports, Step},
     sorted::SortedMap,
 };
@@ -27,7 +27,6 @@ use crate::{
     },
     config::sharding::is_split_off,
     group::region::ShardedFamily,
-    net::transport::Feature,
     node::{
         Shared,
         data_directory::region_file::{RegionFile, Splits},
@@ -146,9 +145,6 @@ fn learn_origins(
     state: &Directory,
     hosted: &[Arc<HostedRegion>],
 ) -> Result {
-    let features = &node.identity.features;
-    let joins_earlier_release = directory.founders.is_empty()
-        && features.peers().any(|peer| features.has(peer, Feature::Directory) == Some(false));
     let mut origins = SortedMap::new();
     for root in hosted.iter().filter(|region| !is_split_off(&region.group.name)) {
         let is_needed = state.regions().regions.get(&root.id).is_none_or(|region| {
@@ -159,9 +155,6 @@ fn learn_origins(
         }
         if let Some(origin) = state.origin(root.id) {
             origins.insert(root.id, origin.clone());
-        } else if joins_earlier_release {
-            // A peer without a directory cannot be asked, and begins all groups with the founders.
-            origins.insert(root.id, Origin::Founders);
         }
     }
     directory.learn(origins).map_err(disk_error)

@@ -27,7 +27,7 @@ use crate::{
         hosted::Group,
         region::{NO_ROLE, ShardedFamily, node_of},
     },
-    net::transport::{Feature, GroupReceiver, Item, Kind},
+    net::transport::{GroupReceiver, Item, Kind},
     node::{
         Shared, directory::LocalDirectory, peer_questions::answering_peers,
         settings::PROGRAM_RELEASE,
@@ -78,10 +78,7 @@ impl Regions {
     /// Returns the reports of the nodes that are up.
     pub(crate) fn reports(&self, node: &Shared) -> Reports {
         let mut reports = lock(&self.exchange).reports.clone();
-        reports.retain(|peer, _| {
-            node.identity.is_up(*peer)
-                && node.identity.features.has(*peer, Feature::Regions) != Some(false)
-        });
+        reports.retain(|peer, _| node.identity.is_up(*peer));
         reports
     }
 
@@ -96,14 +93,13 @@ impl Regions {
         is_urgent
     }
 
-    /// Sends this node's report to the peers that understand reports and do not have it yet. The
+    /// Sends this node's report to the peers that do not have it yet. The
     /// routing task clears `informed` whenever all peers must get a report again. Nothing is
     /// encoded unless some peer needs it.
     fn send_report(&self, node: &Shared, report: &Report) {
         let mut encoded = None;
         for peer in answering_peers(node) {
             if let Some(links) = self.links.get()
-                && node.identity.features.has(peer, Feature::Regions) == Some(true)
                 && lock(&self.exchange).informed.insert(peer)
             {
                 let encode =

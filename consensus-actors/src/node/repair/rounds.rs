@@ -5,11 +5,7 @@ use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    NodeId,
-    client::Ask,
-    codec::Encode,
-    internal::{REPAIRS_FROM, RepairStep},
-    replica::GroupCommand,
+    NodeId, client::Ask, codec::Encode, internal::RepairStep, replica::GroupCommand,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -55,13 +51,6 @@ impl<'a> Replicas<'a> {
         if members.is_empty() || group.log.status.membership().is_witness(node.id) {
             let message = format!("{} has no state of {name:?}; ask another node", node.id);
             return Err(Error::new(Code::OrderRefused, message));
-        }
-        if group.log.status.versions().framework < REPAIRS_FROM {
-            let message = format!(
-                "not all members of {name:?} run a release that compares and repairs replicas; \
-                 update them to 0.1.4 or later, or `replace` a node that has diverged"
-            );
-            return Err(Error::new(Code::NotYet, message));
         }
         Ok(Self { node, group, members })
     }

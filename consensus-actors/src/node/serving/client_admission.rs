@@ -244,21 +244,8 @@ fn describe_machine(machine: &str, interface: Interface) -> String {
 #[cfg(test)]
 mod tests {
     use consensus_core::Argument;
-    use serde::{Deserialize, Serialize};
 
     use super::*;
-
-    /// A greeting in the form that clients of the first release send and its nodes read.
-    #[derive(Serialize, Deserialize)]
-    struct First {
-        magic: String,
-        version: u32,
-        cluster: Option<String>,
-        group: String,
-        machine: String,
-        operations: Vec<u64>,
-        features: Vec<String>,
-    }
 
     const BY: Argument = Argument { name: "by", kind: "i64" };
     const NOTE: Argument = Argument { name: "note", kind: "String" };
@@ -275,31 +262,18 @@ mod tests {
         &["note"]
     }
 
-    fn recoded<T: for<'de> Deserialize<'de>>(greeting: &impl Serialize) -> T {
-        let sent = rmp_serde::to_vec_named(greeting).expect("it is encoded");
-        rmp_serde::from_slice(&sent).expect("the other release reads it")
-    }
-
     // Goal: a client and a node can work together if only one of them knows an optional argument.
-    // This is also true if one of them runs the first release, which compares whole fingerprints.
     // Any other difference in the arguments is refused.
     #[test]
-    fn clients_and_nodes_of_the_first_release_are_accepted() {
+    fn optional_arguments_may_differ() {
         let greeting = |interface| Greeting::of("hits", "counter", interface, optional);
         let is_accepted = |greeting: &Greeting, interface: Interface| {
             find_mismatch(greeting, "counter", interface, &interface.accepted(optional)).is_none()
         };
         for interface in [OLDER, NEWER] {
-            let mut first: First = recoded(&greeting(interface));
             for node in [OLDER, NEWER] {
-                let known: BTreeSet<u64> = node.fingerprints().collect();
-                let is_known = first.operations.iter().all(|called| known.contains(called));
-                assert_eq!(is_known, interface == NEWER || node == OLDER);
                 assert!(is_accepted(&greeting(interface), node));
             }
-            first.operations = interface.fingerprints().collect();
-            assert!(is_accepted(&recoded(&first), NEWER));
-            assert_eq!(is_accepted(&recoded(&first), OLDER), interface == OLDER);
         }
         const OTHER: Interface = Interface {
             commands: &[Operation { name: "add", arguments: &[NOTE, BY, BY], doc: "" }],

@@ -56,7 +56,7 @@ use consensus_core::{
     sorted::{SortedMap, SortedSet},
 };
 pub(crate) use files::{FileDisk, disk_error, list_files};
-pub(crate) use parking::{PARKING_FROM, Parking, ParkingPlace};
+pub(crate) use parking::{Parking, ParkingPlace};
 pub(crate) use records::{DiskHealth, Records, STALLED_AFTER};
 pub(crate) use released::{is_full, with_room};
 use tokio::{sync::oneshot, time::Instant};
@@ -335,13 +335,8 @@ impl JournalActor {
     }
 
     fn park(&mut self, group: GroupId) {
-        match self.parking_place.as_ref().filter(|place| (place.is_open)()) {
-            Some(place) => _ = self.writer.park(group, place),
-            None => tracing::warn!(
-                ?group,
-                "the journal keeps old files for a group that this node does not host; update the \
-                 framework on all nodes, or host the group again"
-            ),
+        if let Some(place) = &self.parking_place {
+            self.writer.park(group, place).ok();
         }
     }
 

@@ -31,22 +31,16 @@ use crate::{
     surroundings::{DiskPath, Workers},
 };
 
-/// Records are parked once a group uses this version of the framework. The node then cannot go back
-/// to a release that knows no markers.
-pub(crate) const PARKING_FROM: u32 = 8;
-
 /// The start of a marker, and of no record of a protocol. The checksum of the file follows.
 const MARKER_PREFIX: &[u8] = b"\xc1records are parked\0";
 
 /// The start of the name of a file. The group and the checksum follow.
 const FILE_PREFIX: &str = "parked-";
 
-/// Where records are parked, and when.
+/// Where records are parked.
 pub(crate) struct ParkingPlace {
     pub(crate) data: DiskPath,
     pub(crate) workers: Workers,
-    /// Returns whether the node has reached [`PARKING_FROM`].
-    pub(crate) is_open: Box<dyn Fn() -> bool + Send>,
 }
 
 /// What the journal knows of the groups that may be parked, or have been.

@@ -68,9 +68,6 @@ enum Format {
     Chained,
 }
 
-/// A node writes format 2 once one of its groups on disk uses this version of the framework.
-pub(crate) const CHAINED_ROWS_FROM: u32 = 8;
-
 /// The reason why rows cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RowError {

@@ -36,8 +36,8 @@ use crate::{
     net::{
         keys::Keys,
         transport::{
-            DiskCheck, Disks, FailureDetector, Features, Identity, Links, Peer, PeerAuth,
-            PeerTable, Reports, Store,
+            DiskCheck, Disks, FailureDetector, Greeted, Identity, Links, Peer, PeerAuth, PeerTable,
+            Reports, Store,
         },
     },
     node::{
@@ -244,7 +244,7 @@ fn run(
                 address: None,
                 peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
                 failure_detector,
-                features: Features::of_this_build(ids.iter().copied()),
+                greeted: Greeted::in_process(ids.iter().copied()),
                 reports: Reports::new(time.clone(), Arc::default(), disks),
                 disk_check: DiskCheck::new(Duration::ZERO),
                 auth: Some(PeerAuth::new(Keys::in_process(node, &ids), &settings.cluster, node)),

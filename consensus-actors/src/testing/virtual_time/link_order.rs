@@ -22,7 +22,7 @@ use crate::{
         sync::lock,
     },
     net::transport::{
-        Dialer, DiskCheck, Dispatch, FailureDetector, Features, GroupReceiver, Identity, Item,
+        Dialer, DiskCheck, Dispatch, FailureDetector, Greeted, GroupReceiver, Identity, Item,
         ItemsWaiting, Kind, Link, Peer, PeerTable, Queue, Reports,
         client_handshake::{Greeting, Ground, Refusal},
         external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit},
@@ -57,7 +57,7 @@ fn identity_on_stalled_disk(node: u64, peers: impl IntoIterator<Item = (u64, Pee
         address: None,
         peer_table,
         failure_detector,
-        features: Features::default(),
+        greeted: Greeted::default(),
         reports,
         disk_check: DiskCheck::new(Duration::from_secs(5)),
     }

@@ -36,10 +36,10 @@ use crate::{
         replica::{Mail, ProtocolHandle, Replica, ReplicaContext, ReplicaHandle, ReplicaHost},
         status::GroupStatus,
     },
-    net::transport::{Dialer, Disks, FailureDetector, Features, Links, PeerTable, Reports},
+    net::transport::{Disks, FailureDetector, Greeted, Links, PeerTable, Reports},
     replicated::client::Client,
     storage::snapshots::{Archive, SnapshotDisk, SnapshotDisks},
-    surroundings::{Surroundings, Workers, network::NoNetwork},
+    surroundings::{Surroundings, Workers},
     testing::memory_cluster::NoStore,
 };
 
@@ -92,9 +92,8 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
         name: "name_list".into(),
         protocol: Arc::clone(protocol) as Arc<dyn ProtocolHandle>,
         links: Links::default(),
-        features: Features::default(),
+        greeted: Greeted::default(),
         failure_detector: FailureDetector::new(Duration::MAX),
-        network: Dialer::new(Arc::new(NoNetwork), None),
         surroundings: Surroundings::of_this_machine(),
         peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
         seed_id: Default::default(),

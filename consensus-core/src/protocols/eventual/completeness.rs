@@ -20,9 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{host::Effect, journal::Fact, replica::Replica};
 use crate::state::dot::{Context, Dot, Writer};
-
-/// The version of the framework from which replicas tell each other how complete they are.
-pub(crate) const COMPLETENESS_FROM: u32 = 7;
+use crate::state::replica::Versions;
 
 /// The maximum number of ranges behind gaps. Dropping one only makes sessions wait longer.
 const RANGES_MAX: usize = 256;
@@ -82,7 +80,8 @@ impl Completeness {
 impl Replica {
     /// Returns this process's writer, once all replicas can read messages that name it.
     pub(super) fn named_process(&self) -> Option<Writer> {
-        (self.progress.framework >= COMPLETENESS_FROM).then_some(self.last.writer)
+        (Versions::of_framework(self.progress.framework).reports_completeness())
+            .then_some(self.last.writer)
     }
 
     pub(super) fn claim(&self) -> Option<Claim> {

@@ -14,13 +14,14 @@ use super::{
     replica::Replica,
     store::{ATTEMPT, STATE, key_of},
 };
+use crate::state::replica::Versions;
 use crate::{
     base::{clocks::HybridTime, codec::to_compact, time::Time},
     contract::{log::Index, process::Ticket},
     state::{
         dot::{Dot, Writer},
         effects::EffectQuery,
-        replica::{SCOPED_KEYS_FROM, scoped_to_state},
+        replica::scoped_to_state,
         request::unquoted,
         rows::Order,
         state_machine::Cx,
@@ -188,7 +189,7 @@ impl Replica {
         let scoped = key_of(ATTEMPT, &scoped_to_state(state.as_bytes(), name));
         let has = |key| !self.store.record(key).items.is_empty();
         // A key that an earlier version has stored counts for the whole group until it expires.
-        let is_raised = self.progress.framework >= SCOPED_KEYS_FROM;
+        let is_raised = Versions::of_framework(self.progress.framework).scopes_keys();
         if has(&scoped) || is_raised && !has(&whole) { scoped } else { whole }
     }
 
@@ -233,7 +234,7 @@ impl Replica {
         }
         let before = self.store.record(&call.key);
         let is_crowded = tag.is_some()
-            && self.progress.framework >= SCOPED_KEYS_FROM
+            && Versions::of_framework(self.progress.framework).scopes_keys()
             && before.keyed_additions() >= KEYED_ADDITIONS_MAX;
         let time = self.clock.tick(self.wall);
         let last = self.last.advance();

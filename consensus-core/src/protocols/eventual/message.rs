@@ -35,7 +35,7 @@ compact_codec!(Message, "message of an eventual group");
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RequestId(pub(super) Writer, pub(super) u64);
 
-/// The optional fields are left out until the group uses `COMPLETENESS_FROM`.
+/// The optional fields are left out until the group reports completeness.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Body {
     /// Merge these records, and answer when they are durable.
@@ -104,7 +104,7 @@ pub(crate) struct Report {
     pub(super) seen: VersionVector,
     /// Whether more rounds would let it drop something.
     pub(super) wants_round: bool,
-    /// How long it is set to keep idempotency keys. Left out before `REPORTED_LIFETIME_FROM`.
+    /// How long it is set to keep idempotency keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) key_lifetime: Option<Duration>,
 }

@@ -76,7 +76,6 @@ mod wrong;
 pub use call::{
     Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, RemoteAnswer, Request,
 };
-pub(crate) use completeness::COMPLETENESS_FROM;
 pub use counter::Counter;
 pub use field::{FieldError, FieldReader, FieldWriter, LawCheck, Merge, Mergeable};
 pub use host::{Config, Effect, Input, Status};

@@ -4,7 +4,7 @@
 //! of the key then has several attempts. If their additions are in runs (`counting.rs`), each
 //! replica that sees them cancels those of all attempts but one.
 //!
-//! A replica that has missed the raise to [`SCOPED_KEYS_FROM`] still stores keys for the whole
+//! A replica that has missed the raise to [`Versions::scopes_keys`] still stores keys for the whole
 //! group. So the attempts of one command may be in two records.
 
 use std::collections::BTreeMap;
@@ -20,11 +20,12 @@ use super::{
     replica::Replica,
     store::{ATTEMPT, key_of},
 };
+use crate::state::replica::Versions;
 use crate::{
     base::codec::{from_compact, to_compact},
     state::{
         dot::{Context, Dot},
-        replica::{SCOPED_KEYS_FROM, without_scope},
+        replica::without_scope,
     },
 };
 
@@ -94,7 +95,10 @@ impl Replica {
     /// name its state.
     pub(super) fn note_attempts_of_peer(&mut self, key: &Bytes, record: &Record) {
         let is_whole = key.first() == Some(&ATTEMPT) && whole_key(key).is_none();
-        if is_whole && !record.items.is_empty() && self.progress.framework >= SCOPED_KEYS_FROM {
+        if is_whole
+            && !record.items.is_empty()
+            && Versions::of_framework(self.progress.framework).scopes_keys()
+        {
             self.sweep.begin(true);
         }
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-#[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
     anti_entropy::Pull,
@@ -28,6 +27,8 @@ use super::{
     watching::Watches,
     writing::Writes,
 };
+#[cfg(feature = "mutants")]
+use crate::state::replica::Versions;
 use crate::{
     base::{
         bug_switch::mutant,
@@ -42,7 +43,6 @@ use crate::{
     state::{
         dot::{ClosedWriters, Context, Dot, VersionVector},
         index::Indexes,
-        replica::SCOPED_KEYS_FROM,
     },
 };
 
@@ -225,7 +225,7 @@ impl Replica {
 
     /// Lets the replica use the version of the framework to which the group's log was raised.
     pub fn raise(&mut self, framework: u32, out: &mut Vec<Effect>) {
-        if framework >= SCOPED_KEYS_FROM && framework > self.progress.framework {
+        if Versions::of_framework(framework).scopes_keys() && framework > self.progress.framework {
             self.progress.framework = framework;
             self.persist_progress(out);
             // Earlier batches have named no ranges, so sessions wait for these pulls.

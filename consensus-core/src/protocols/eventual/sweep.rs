@@ -23,9 +23,6 @@ const ROUNDS_BEFORE_FOLDING: u64 = 4;
 /// Idempotency keys are searched this many times within their lifetime.
 const EXPIRIES_PER_LIFETIME: u32 = 24;
 
-/// The version of the framework from which replicas report their lifetime of idempotency keys.
-const REPORTED_LIFETIME_FROM: u32 = 8;
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sweep {
     /// The scan of the pending keys and that of all keys. Each has the last key that it has seen.
@@ -82,7 +79,7 @@ impl Replica {
     }
 
     pub(super) fn reported_key_lifetime(&self) -> Option<Duration> {
-        (self.progress.framework >= REPORTED_LIFETIME_FROM).then_some(self.config.key_lifetime)
+        Some(self.config.key_lifetime)
     }
 
     /// One replica expires the keys for all, and its own setting may be too short by mistake. It has

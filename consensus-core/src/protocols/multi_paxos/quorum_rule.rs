@@ -48,8 +48,8 @@ pub struct QuorumRule {
     /// The node's present setting, which may differ from its report.
     pub phase1: Phase1,
     phase2: Option<usize>,
-    /// The size that each node has reported; `None` for a node whose release reports nothing.
-    pub reports: SortedMap<NodeId, Option<Phase1>>,
+    /// The size that each node has reported.
+    pub reports: SortedMap<NodeId, Phase1>,
 }
 
 /// The sizes that are safe, whatever the missing reports are.
@@ -104,15 +104,8 @@ impl QuorumRule {
     /// Returns the sizes that are safe if each missing report lies between the two given sizes.
     fn sizes(&self, voters: &Members, missing_min: usize, missing_max: usize) -> Option<SafeSizes> {
         let count = voters.voters().len();
-        let mut lower = self.median(voters, missing_min)?;
-        let mut upper = self.median(voters, missing_max)?;
-        // A node of an earlier release follows its own setting, which may be that of any other node.
-        if voters.voters().any(|voter| self.reports.get(&voter) == Some(&None)) {
-            for size in self.reported_sizes(voters) {
-                lower = lower.min(size);
-                upper = upper.max(size);
-            }
-        }
+        let lower = self.median(voters, missing_min)?;
+        let upper = self.median(voters, missing_max)?;
         let accept = self.phase2.unwrap_or_else(|| voters.majority());
         let own = Quorums::new(voters, upper, accept.clamp(count + 1 - lower, count));
         Some(SafeSizes { own: own.expect("the sizes intersect"), rival_prepare: lower })
@@ -126,12 +119,10 @@ impl QuorumRule {
         sizes.get(sizes.len() / 2).copied()
     }
 
-    /// Returns the sizes that voters have reported, in ascending order. A node of an earlier release
-    /// counts with this node's setting.
+    /// Returns the sizes that voters have reported, in ascending order.
     fn reported_sizes(&self, voters: &Members) -> Vec<usize> {
         let reports = voters.voters().filter_map(|voter| self.reports.get(&voter));
-        let mut sizes: Vec<usize> =
-            reports.map(|report| report.unwrap_or(self.phase1).among(voters)).collect();
+        let mut sizes: Vec<usize> = reports.map(|report| report.among(voters)).collect();
         sizes.sort_unstable();
         sizes
     }
@@ -157,7 +148,7 @@ mod tests {
         let mut reports = SortedMap::new();
         for (place, voter) in voters(sizes.len()).voters().enumerate() {
             if known & (1 << place) != 0 {
-                reports.insert(voter, Some(Phase1::Voters(sizes[place])));
+                reports.insert(voter, Phase1::Voters(sizes[place]));
             }
         }
         QuorumRule { phase1: Phase1::Majority, phase2: Some(1), reports }
@@ -193,14 +184,5 @@ mod tests {
                 assert_eq!((own.prepare(), own.accept()), (sizes[0], 2), "{sizes:?}");
             }
         }
-    }
-
-    // Goal: while a voter runs an earlier release, the size of a minority is respected too.
-    #[test]
-    fn earlier_release_may_have_any_known_size() {
-        let mut rule = rule(&[4, 3, 3, 3], 0b1111);
-        rule.reports.insert(NodeId::new(5).expect("it is positive"), None);
-        let own = rule.safe(&voters(5)).expect("it has voters").own;
-        assert_eq!((own.prepare(), own.accept()), (4, 3));
     }
 }

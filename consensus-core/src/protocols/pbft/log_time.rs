@@ -30,10 +30,6 @@ use crate::{
     contract::process::Effects,
 };
 
-/// The version of the framework from which PBFT replicas vouch for times, and may demand the
-/// decisions of transactions.
-pub const VOUCHED_TIME_FROM: u32 = 8;
-
 /// The instance of a replica's key with which it vouches. Hosts draw lower ones.
 const VOUCHING_INSTANCE: u64 = u64::MAX;
 

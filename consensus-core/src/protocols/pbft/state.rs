@@ -45,7 +45,7 @@ pub struct State {
     pub(super) now: Time,
     /// This node's wall clock at a time of its monotonic clock.
     pub(super) clock: Option<(Time, WallTime)>,
-    /// `None` until the group has the version `VOUCHED_TIME_FROM`.
+    /// `None` until the group has a version that vouches for times.
     pub(super) pace: Option<Pace>,
 
     pub(super) view: View,

@@ -159,8 +159,7 @@ pub enum Command {
     Drain(NodeId, bool),
     /// Stops or continues the driver.
     Pause(bool),
-    /// Adds further first regions of a family, if they do not all fit into [`Self::AddFamily`]. It
-    /// needs [`ADD_REGIONS_FROM`].
+    /// Adds further first regions of a family, if they do not all fit into [`Self::AddFamily`].
     AddRegions {
         /// The node that asks.
         by: NodeId,
@@ -172,9 +171,6 @@ pub enum Command {
         replicas: usize,
     },
 }
-
-/// The version of the framework from which on the directory knows [`Command::AddRegions`].
-pub const ADD_REGIONS_FROM: u32 = 6;
 
 impl RegionKeys {
     /// Returns the keys of a root that was never split.

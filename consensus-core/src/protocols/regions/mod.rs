@@ -25,7 +25,7 @@ mod wrong;
 
 pub use driver::{Action, Driver, Limits};
 pub use local::{LocalReplica, LocalReplicas};
-pub use map::{ADD_REGIONS_FROM, Command, Move, NodeRecord, Reason, Region, RegionKeys, RegionMap};
+pub use map::{Command, Move, NodeRecord, Reason, Region, RegionKeys, RegionMap};
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 #[cfg(feature = "mutants")]

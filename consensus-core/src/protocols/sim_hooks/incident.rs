@@ -21,8 +21,6 @@ pub enum Incident {
     Raise,
     /// A command is refused because not all members know it.
     UnknownCommand,
-    /// One of the nodes has the first release of the framework, which does not report its version.
-    FirstRelease,
     /// A node's disk is replaced by an older copy, and its peers refuse the node.
     OldDisk,
     /// A clock runs ahead by days.
@@ -71,7 +69,6 @@ impl Incident {
         Self::LateRollback,
         Self::Raise,
         Self::UnknownCommand,
-        Self::FirstRelease,
         Self::OldDisk,
         Self::ClockAhead,
         Self::Silence,
@@ -100,7 +97,6 @@ impl Incident {
             Self::LateRollback => "late-rollback",
             Self::Raise => "raise",
             Self::UnknownCommand => "unknown-command",
-            Self::FirstRelease => "first-release",
             Self::OldDisk => "old-disk",
             Self::ClockAhead => "clock-ahead",
             Self::Silence => "silence",

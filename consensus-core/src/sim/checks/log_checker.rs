@@ -28,7 +28,7 @@ use crate::{
         },
     },
     state::{
-        effects::{EFFECTS_FROM, EffectCommand},
+        effects::EffectCommand,
         items::Collected,
         replica::{
             AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
@@ -378,7 +378,8 @@ impl<'a> Replay<'a> {
         let now = self.unsettled.last().map_or(self.now, |envelope| envelope.at.max(self.now));
         let group = self.group;
         let Versions { framework, program } = self.versions;
-        let counter = (framework >= EFFECTS_FROM).then_some(self.effects.counter);
+        let counter =
+            Versions::of_framework(framework).has_effects().then_some(self.effects.counter);
         let position = Position { group, index, now, version: program, counter };
         let kept_fields = self.kept.as_deref();
         let undoes_failures = self.versions.undoes_failures();
@@ -406,7 +407,11 @@ impl<'a> Replay<'a> {
                 }
                 (None, None) => {
                     let before = undoes_failures.then(|| state.copy(None));
-                    let applied = state.apply_encoded(command, &mut cx, framework >= 1);
+                    let applied = state.apply_encoded(
+                        command,
+                        &mut cx,
+                        Versions::of_framework(framework).checks_replies(),
+                    );
                     let has_failed = applied
                         .as_ref()
                         .map_or(true, |(reply, refuses)| *refuses || is_error(reply));
@@ -549,7 +554,7 @@ impl<'a> Replay<'a> {
                 return Err(Rejection::Malformed);
             }
         };
-        if self.versions.framework < EFFECTS_FROM && to.framework >= EFFECTS_FROM {
+        if !self.versions.has_effects() && to.has_effects() {
             self.effects.counter = index.0;
         }
         if to.program > self.versions.program || self.fields.is_empty() {

@@ -13,6 +13,7 @@ use super::{
     history::{KEYS, KeyHistory, PerKey},
     model::Basket,
 };
+use crate::state::replica::Versions;
 use crate::{
     base::{
         bug_switch::Bugs,
@@ -26,9 +27,8 @@ use crate::{
     },
     protocols::{
         eventual::{
-            COMPLETENESS_FROM, Config, Context, Effect, Input, JournalRecord, Machine, Members,
-            Message, Metadata, MetadataCommand, Mutant, Replica, RequestId,
-            invariants::check_eventual_indexes,
+            Config, Context, Effect, Input, JournalRecord, Machine, Members, Message, Metadata,
+            MetadataCommand, Mutant, Replica, RequestId, invariants::check_eventual_indexes,
         },
         sim_hooks::{
             fault::{Fault, Faults},
@@ -305,7 +305,7 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
         let mut out = Vec::new();
         let mut replica = self.recover(id, writer, &mut out);
         let version =
-            if self.raised_from.is_some() { COMPLETENESS_FROM - 1 } else { FRAMEWORK_VERSION };
+            if self.raised_from.is_some() { Versions::FIRST.framework } else { FRAMEWORK_VERSION };
         replica.raise(version, &mut out);
         self.engine.note(Some(id), [3, 0, 0], || What::Up { text: "starts".to_owned() });
         let node = self.node(id);

@@ -1,6 +1,5 @@
 //! Wall clocks that run ahead by days. In such runs, hosts report their clocks to each other.
 
-use super::rollout::Edition;
 use crate::{
     base::{
         sorted::SortedMap,
@@ -53,8 +52,7 @@ impl<P: LogProtocol> World<'_, P> {
     pub(crate) fn set_ahead(&mut self, planned: PlannedIncident) {
         let Some(node) = NodeId::new(planned.node) else { return };
         let host = self.hosts.get(&node);
-        // The first release stamps commands with its own clock alone.
-        if host.is_none_or(|host| !host.is_checked() || host.edition == Edition::First) {
+        if host.is_none_or(|host| !host.is_checked()) {
             return;
         }
         if !self
@@ -84,20 +82,9 @@ impl<P: LogProtocol> World<'_, P> {
         if !self.script.has(Incident::ClockAhead) {
             return true;
         }
-        // A node that began with the first release may not have reported its clock yet.
-        let reported =
-            wrong.and_then(|wrong_node| self.hosts.get(&wrong_node)?.peer_clocks.as_ref());
-        let is_unreported = |node: &NodeId| {
-            self.initial_edition(*node) == Edition::First
-                && reported.is_some_and(|clocks| clocks.get(node).is_none())
-        };
-        let is_wrong = |node: &NodeId| {
-            let says_wrong =
-                |host: &Host<P>| host.machine.clock.is_ahead() || host.edition == Edition::First;
-            wrong == Some(*node)
-                || is_unreported(node)
-                || self.hosts.get(node).is_some_and(says_wrong)
-        };
+        let is_ahead = |host: &Host<P>| host.machine.clock.is_ahead();
+        let is_wrong =
+            |node: &NodeId| wrong == Some(*node) || self.hosts.get(node).is_some_and(is_ahead);
         let keeps = |half: &Members| {
             let fewest = self
                 .script

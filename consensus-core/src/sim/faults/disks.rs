@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::rollout::Edition;
 use crate::{
     base::sorted::SortedMap,
     contract::{membership::voters::NodeId, process::Token},
@@ -45,18 +44,13 @@ impl PeerDisks {
 impl<P: LogProtocol> Host<P> {
     /// Records the length of another node's journal.
     pub(crate) fn record_peer_journal(&mut self, from: NodeId, batches: Option<u64>) {
-        let remembers = self.edition != Edition::First;
-        if let (Some(disks), Some(batches), true) = (&mut self.peer_disks, batches, remembers) {
+        if let (Some(disks), Some(batches)) = (&mut self.peer_disks, batches) {
             disks.records.entry(from).or_default().hear(batches);
         }
     }
 
     /// Tells whether a node that connects to this one still has its own, current disk.
     fn accepts(&mut self, from: NodeId, greeting: Greeting) -> bool {
-        let remembers = self.edition != Edition::First;
-        if !remembers {
-            return true;
-        }
         let Some(disks) = self.peer_disks.as_mut() else { return true };
         let record = disks.records.entry(from).or_default();
         // The simulator never runs two processes on copies of one disk.
@@ -127,9 +121,7 @@ impl<P: LogProtocol> World<'_, P> {
         };
         let newer = disks.newer.take();
         let greeting = self.greeting(node);
-        // A node of the first release sends no greeting.
-        let says = self.host(node).edition != Edition::First;
-        let peers = if says { self.reachable_peers(node) } else { Vec::new() };
+        let peers = self.reachable_peers(node);
         if let Some(newer) = newer {
             let knows = |peer: &NodeId| {
                 self.hosts.get(peer).is_some_and(|host| host.knows_longer_journal(node, greeting))

@@ -87,8 +87,7 @@ impl<P: LogProtocol> World<'_, P> {
     pub(crate) fn is_changing_members(&self) -> bool {
         let membership = self.judge.membership();
         // Multi-Paxos needs snapshots for a change. A release that converts the state takes none
-        // until the group is raised. That needs all members if a lost one may run the first release
-        // of the framework, which has no versions (docs/upgrades.md).
+        // until the group is raised. A new group is not raised before all members have reported.
         let can_save = |(node, host): (&NodeId, &Host<P>)| {
             !self.must_have_state(*node) || host.server.replica().is_saveable()
         };

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::rollout::{Edition, Rollout};
+use super::rollout::Edition;
 use crate::{
     base::{
         codec::{Decode, Encode},
@@ -47,21 +47,9 @@ impl<P: LogProtocol> World<'_, P> {
         host.settings.program = rollout.program(host.edition);
     }
 
-    /// Tells a starting node which peers run the first release, as their greetings would.
-    pub(crate) fn find_first_releases(&mut self, node: NodeId) -> Result<(), Failure> {
-        let Some(rollout) = self.script.rollout else { return Ok(()) };
-        let first = self.hosts.iter().find(|(_, host)| host.edition == Edition::First);
-        let Some((&peer, _)) = first.filter(|(peer, _)| **peer != node) else { return Ok(()) };
-        let knows = |command: &str| rollout.program(Edition::First).knows(command);
-        let release = Release::assumed(self.workload.state_type(), knows);
-        self.serve(node, Input::PeerRelease(peer, Box::new(release)))
-    }
-
     pub(crate) fn announce_to(&mut self, node: NodeId, to: NodeId) {
         let host = self.host(node);
-        if host.edition == Edition::First {
-            return;
-        }
+
         host.release_reports.sent += 1;
         let generation = host.machine.generation;
         let number = host.release_reports.sent;
@@ -99,7 +87,7 @@ impl<P: LogProtocol> World<'_, P> {
         })?;
         let host = self.host(to);
         let last = host.release_reports.received.get(&from).copied().unwrap_or_default();
-        if !host.machine.is_up() || host.edition == Edition::First || report_id <= last {
+        if !host.machine.is_up() || report_id <= last {
             return Ok(());
         }
         host.release_reports.received.insert(from, report_id);
@@ -127,9 +115,7 @@ impl<P: LogProtocol> World<'_, P> {
     pub(crate) fn can_read_snapshots(&mut self, node: NodeId, to: NodeId) -> bool {
         let host = self.host(node);
         let versions = host.server.replica().versions();
-        host.edition == Edition::First
-            || host.server.releases().reads_snapshots(to, versions)
-            || self.script.rollout.is_none()
+        host.server.releases().reads_snapshots(to, versions) || self.script.rollout.is_none()
     }
 
     /// Checks that a replica had a valid reason to stop.
@@ -252,8 +238,7 @@ impl<P: LogProtocol> World<'_, P> {
                 | Incident::Rollback
                 | Incident::LateRollback
                 | Incident::Raise
-                | Incident::UnknownCommand
-                | Incident::FirstRelease => self.change_release(planned),
+                | Incident::UnknownCommand => self.change_release(planned),
                 // Lies are not planned: faulty replicas draw them.
                 _ => Ok(()),
             },
@@ -282,9 +267,7 @@ impl<P: LogProtocol> World<'_, P> {
         if host.edition == edition || !host.is_healthy() {
             return Ok(());
         }
-        if edition == Edition::Former && host.edition != Edition::Later {
-            return Ok(());
-        }
+
         self.set_release(node, edition);
         self.engine.counts.count_incident(planned.incident);
         self.note_incident(planned.incident, node, text.to_owned());
@@ -296,7 +279,7 @@ impl<P: LogProtocol> World<'_, P> {
         let Some(rollout) = self.script.rollout else { return };
         let host = self.host(node);
         host.edition = edition;
-        host.known_versions = versions_of_edition(&rollout, edition).max(host.known_versions);
+        host.known_versions = versions_of(rollout.program(edition)).max(host.known_versions);
     }
 
     /// Returns the release that a new node begins with. A node that joins later has the latest
@@ -304,7 +287,7 @@ impl<P: LogProtocol> World<'_, P> {
     pub(crate) fn initial_edition(&self, node: NodeId) -> Edition {
         let Some(rollout) = self.script.rollout else { return Edition::Former };
         if self.membership.is_member(node) {
-            return rollout.edition(node.number());
+            return Edition::Former;
         }
         let has_later = |host: &Host<P>| {
             host.known_versions.program > rollout.program(Edition::Former).version()
@@ -342,12 +325,4 @@ impl<P: LogProtocol> World<'_, P> {
 
 fn versions_of(program: Program) -> Versions {
     Versions::known(program.version())
-}
-
-/// Returns the versions that a release knows.
-fn versions_of_edition(rollout: &Rollout, edition: Edition) -> Versions {
-    match edition {
-        Edition::First => Versions::FIRST,
-        Edition::Former | Edition::Later => Versions::known(rollout.program(edition).version()),
-    }
 }

@@ -16,9 +16,6 @@ use crate::{
 /// A release that a node may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Edition {
-    /// The earlier release, with the first release of this framework, which does not report its
-    /// version.
-    First,
     /// The earlier release.
     Former,
     /// The later release.
@@ -30,8 +27,6 @@ pub(crate) enum Edition {
 pub(crate) struct Rollout {
     former: Program,
     later: Program,
-    /// The node that begins with the first release of this framework.
-    first: Option<u64>,
     /// Whether the programmer forgot to raise the version: the later release has more commands
     /// under the version of the earlier one.
     pub(crate) is_version_forgotten: bool,
@@ -47,9 +42,7 @@ impl Rollout {
         if !faults.has_incident(Incident::Update) || !random.happens(400_000) {
             return None;
         }
-        let has_first = faults.has_incident(Incident::FirstRelease) && random.happens(400_000);
-        let first = has_first.then(|| 1 + random.below(plan.nodes()));
-        let is_version_forgotten = random.happens(if has_first { 400_000 } else { 150_000 });
+        let is_version_forgotten = random.happens(150_000);
         let mut former = former;
         let mut later = state.program;
         if random.happens(500_000) {
@@ -65,29 +58,18 @@ impl Rollout {
             return Some(Self {
                 former: former.with_fields(state.fields),
                 later: all,
-                first,
                 is_version_forgotten,
             });
         }
-        Some(Self { former, later, first, is_version_forgotten })
-    }
-
-    /// Tells whether a node begins with the first release of this framework.
-    pub(crate) fn has_first(&self) -> bool {
-        self.first.is_some()
+        Some(Self { former, later, is_version_forgotten })
     }
 
     /// Returns the program of a release.
     pub(crate) fn program(&self, edition: Edition) -> Program {
         match edition {
-            Edition::First | Edition::Former => self.former,
+            Edition::Former => self.former,
             Edition::Later => self.later,
         }
-    }
-
-    /// Returns the release that a node of this number begins with.
-    pub(crate) fn edition(&self, node: u64) -> Edition {
-        if self.first == Some(node) { Edition::First } else { Edition::Former }
     }
 
     /// Draws when nodes are restarted with another release. Usually they are updated one after the

@@ -33,7 +33,7 @@ use crate::{
             served::Reads,
             trace::{What, nanoseconds},
         },
-        faults::{membership::RequestedChange, rollout::Edition},
+        faults::membership::RequestedChange,
         node::host::{Host, HostSettings},
         workloads::workload::AnyWorkload,
     },
@@ -149,9 +149,6 @@ impl<'a, P: LogProtocol> World<'a, P> {
         world.engine.begin_group(plan.seed(), &nodes);
         for _ in world.script.environment.drift.iter().filter(|drift| **drift != 0) {
             world.engine.counts.count(Fault::Drift);
-        }
-        if world.script.rollout.is_some_and(|rollout| rollout.has_first()) {
-            world.engine.counts.count_incident(Incident::FirstRelease);
         }
         for node in nodes {
             world.add_host(node, adversaries.remove(&node));
@@ -308,9 +305,7 @@ impl<'a, P: LogProtocol> World<'a, P> {
     fn peer_report(&mut self, node: NodeId) -> PeerReport {
         let now = self.engine.now;
         let host = self.host(node);
-        if host.edition == Edition::First {
-            return PeerReport::default();
-        }
+
         let clocks = host.peer_clocks.is_some().then(|| host.machine.clock.reading(now));
         PeerReport {
             clocks,

@@ -138,7 +138,6 @@ impl<P: LogProtocol> World<'_, P> {
         self.note_role(node);
         self.start_server(node)?;
         self.find_snapshots(node)?;
-        self.find_first_releases(node)?;
         // Answers to requests of an earlier run of the process arrive now.
         self.deliver_late_copies(node);
         Ok(())

@@ -38,7 +38,7 @@ use crate::{
             served::Served,
             trace::{What, nanoseconds},
         },
-        faults::{clocks::PeerClocks, rollout::Edition},
+        faults::clocks::PeerClocks,
         log::{
             event::Event,
             script::BURST_MAX,
@@ -122,7 +122,6 @@ impl<P: LogProtocol> World<'_, P> {
         let host = self.host(node);
         config.first_attempt = Attempt(1 | host.machine.generation << 32);
         config.is_restoring = host.process.as_ref().and_then(P::snapshot).is_some();
-        config.is_first_release = host.edition == Edition::First;
         let mut replica = host.settings.replica();
         let mut out = Vec::new();
         replica.set_versions(host.settings.versions);
@@ -152,20 +151,12 @@ impl<P: LogProtocol> World<'_, P> {
         let timeout = self.script.environment.election_timeout;
         let is_paused = true_time < self.paused_until;
         let Host {
-            process: Some(process),
-            server,
-            machine,
-            membership,
-            presence,
-            peer_clocks,
-            edition,
-            ..
+            process: Some(process), server, machine, membership, presence, peer_clocks, ..
         } = self.host(node)
         else {
             return Ok(());
         };
-        // The first release stamps commands with its own clock alone.
-        let peer_clocks = if *edition == Edition::First { None } else { peer_clocks.as_ref() };
+        let peer_clocks = peer_clocks.as_ref();
         let clock = &machine.clock;
         let mut out = Vec::new();
         let is_named_leader = &|| process.status().leader == Some(node);

@@ -30,13 +30,6 @@ pub(crate) use timers::Timers;
 
 pub use super::items::{Emits, Item, ItemList, Kind, Limit, NAME_BYTES_MAX, Options, PAGE_LIMIT};
 
-/// The first version of the framework in which groups have effects.
-pub const EFFECTS_FROM: u32 = 5;
-
-/// The first version of the framework in which a region records the bounds that merges remove.
-#[doc(hidden)]
-pub const FORMER_BOUNDS_FROM: u32 = 6;
-
 /// How many timers one entry fires, and how many messages it delivers. Callers wait for so long.
 pub const ENTRY_LIMIT: Limit = Limit { items: 256, bytes: 1 << 20 };
 

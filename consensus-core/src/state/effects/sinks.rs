@@ -4,10 +4,6 @@ use std::time::Duration;
 
 use super::Sink;
 
-/// The first version of the framework in which a sink can reply, and in which a full outbox admits
-/// the calls of sinks.
-pub const SINK_REPLIES_FROM: u32 = 8;
-
 /// Messages and steps may start runs until a workflow has so many times the backlog at which it
 /// refuses callers. A message that waits also holds up the signals behind it.
 pub const INDIRECT_STARTS_FACTOR: usize = 5;

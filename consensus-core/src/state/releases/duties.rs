@@ -8,10 +8,7 @@ use crate::{
     contract::membership::{Membership, voters::NodeId},
     state::{
         any_state::Typed,
-        replica::{
-            AnyState, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Replica,
-            check_each,
-        },
+        replica::{AnyState, Commands, Decoded, EnvelopeRef, GroupCommand, Replica, check_each},
         state_machine::StateMachine,
     },
 };
@@ -38,8 +35,7 @@ pub enum Duty {
 }
 
 impl Releases {
-    /// Checks whether the group accepts a user's command. The node that a caller asks must do this
-    /// before it sends the command anywhere, since a leader of the first release does not check it.
+    /// Checks whether the group accepts a user's command.
     ///
     /// # Errors
     /// The reason for the refusal, in words.
@@ -57,19 +53,6 @@ impl Releases {
         let membership = membership();
         let known = |command: &[u8]| self.check(command, members_with_commands(&membership));
         check_each(command, known).map_err(|unknown| unknown.to_string())
-    }
-
-    /// Tells whether an entry may be sent to the leader. A leader of the first release puts every
-    /// entry into its log, and would pass over an entry that it cannot read.
-    ///
-    /// Call this each time that a command is sent. Another node may lead by then, and the
-    /// membership for which the command was accepted may never have been committed.
-    pub fn may_send(&self, leader: NodeId, entry: &Bytes) -> bool {
-        if !self.has_disputes() {
-            return true;
-        }
-        let Some(command) = EnvelopeRef::command(entry) else { return true };
-        check_each(&command, |command| self.check(command, std::iter::once(leader))).is_ok()
     }
 
     /// Checks whether the leader, which is this node, may put an entry into the log. All replicas
@@ -161,9 +144,7 @@ impl Releases {
         };
         let is_agreed = membership.reached_by_majority(|node| u8::from(agrees(node))) == 1
             && membership.members().all(|node| agrees(node) || !is_reached(node));
-        (lifetime != replica.key_lifetime()
-            && replica.versions().framework >= KEY_SETTINGS_FROM
-            && is_agreed)
+        (lifetime != replica.key_lifetime() && replica.versions().has_key_settings() && is_agreed)
             .then_some(Duty::Raise(GroupCommand::KeyLifetime(lifetime)))
     }
 }

@@ -7,9 +7,8 @@
 //!
 //! # How it works
 //!
-//! The members of a group may run two releases of a program, and of this framework. Nodes list the
-//! features that they know beyond version 3 of the wire protocol in their greetings and answers
-//! (`transport/features.rs`). They get no message that needs another feature.
+//! The members of a group may run two releases of a program, and of this framework. The
+//! handshake refuses a node whose framework is older than [`Versions::FLOOR`].
 //!
 //! A replica stops at an entry that its program cannot read (`state/stopped.rs`). Its state does
 //! not change any more, and later entries are kept within the limit of the backlog. The server hands
@@ -19,9 +18,7 @@
 //! command before it proposes it, so an invalid request stops no replica.
 //!
 //! Each replica sends the others its program's version, commands and fields
-//! (`server/releases.rs`). A node of the first release sends nothing. To find out
-//! which commands it knows, other nodes send it a client's greeting for each command
-//! (`transport/probe.rs`). The node that takes a call refuses a command that some member does not
+//! (`server/releases.rs`). The node that takes a call refuses a command that some member does not
 //! know. When all members that store commands have announced a later version, the leader raises the
 //! group to it by a log entry. From that entry on `cx.version()` returns the new version on every
 //! replica, commands with a later `since` are accepted, and new fields change.
@@ -64,12 +61,6 @@ use crate::{
 
 /// The maximum number of commands, of arguments of a command, and of fields in a release.
 const NAMES_MAX: usize = 1 << 16;
-
-/// The version of the framework that every node with PBFT knows, whatever it reports.
-const BYZANTINE_FROM: u32 = 2;
-
-/// The version of the framework from which an EPaxos group can change its members.
-pub const EPOCHS_FROM: u32 = 6;
 
 /// A key lifetime other than the default is sent as a command of this name, with the milliseconds as
 /// its argument. Earlier releases ignore a command that they lack, but would refuse a new field.
@@ -134,23 +125,6 @@ impl Release {
     pub fn with_framework(mut self, framework: u32) -> Self {
         self.versions.framework = framework;
         self
-    }
-
-    /// Returns the assumed release of a node that does not report one, since it runs the first
-    /// release.
-    ///
-    /// `knows` returns whether its program has a command of `S`, with all arguments.
-    pub fn unsaid<S: StateMachine>(knows: impl Fn(&str) -> bool) -> Self {
-        Self::assumed(StateType::of::<S>(), knows)
-    }
-
-    /// Returns the same as [`Self::unsaid`], for any type.
-    pub fn assumed(state: &StateType, knows: impl Fn(&str) -> bool) -> Self {
-        let mut release = Self::of_type(state, state.program);
-        release.versions = Versions::FIRST;
-        release.fields = Arc::default();
-        Arc::make_mut(&mut release.commands).retain(|command, _| knows(command));
-        release
     }
 
     /// Removes the arguments `lacks` of a command, which the node's program does not know.
@@ -338,7 +312,7 @@ impl Releases {
     }
 
     /// Returns the command that raises the group from the versions `present` to those that all
-    /// `members` know. `None` if there are no later ones, or if the release of a member is unknown.
+    /// `members` know. `None` if there are no later ones.
     /// `members` are those that store commands.
     pub fn raise(
         &self,
@@ -352,15 +326,13 @@ impl Releases {
             }
             if self.is_left_out(member) {
                 // It must still be able to read the log, so it holds the framework's version back.
-                let framework = self.versions_of(member).unwrap_or(present).framework;
+                let framework = self.versions_of(member).unwrap_or(Versions::FLOOR).framework;
                 return Some(known.and(Versions { framework, ..known }));
             }
-            Some(known.and(self.versions_of(member)?))
+            // A new group waits for all reports, so that it begins with the latest rules.
+            let at_least = (present != Versions::FIRST).then_some(Versions::FLOOR);
+            Some(known.and(self.versions_of(member).or(at_least)?))
         })?;
-        // Some member runs a release that cannot read the entry.
-        if all.framework == 0 {
-            return None;
-        }
         let program = all.program.min(self.limit).max(present.program);
         let to = Versions { framework: all.framework.max(present.framework), program };
         if to == present {
@@ -389,8 +361,8 @@ impl Releases {
         if self.faulty_max == 0 {
             return reported;
         }
-        let Versions { framework, program } = reported.unwrap_or(Versions::FIRST);
-        Some(Versions { framework: framework.max(BYZANTINE_FROM), program })
+        let Versions { framework, program } = reported.unwrap_or(Versions::FLOOR);
+        Some(Versions { framework: framework.max(Versions::FLOOR.framework), program })
     }
 
     /// Returns whether the leader may raise the group from the versions `present` to the versions
@@ -408,17 +380,6 @@ impl Releases {
                 self.raise(here, present, members),
                 Some(GroupCommand::Raise { to: known, .. }) if to.and(known) == to
             )
-    }
-
-    /// Returns a member whose framework has an earlier version than `needed`, if one is known.
-    pub fn find_older(
-        &self,
-        needed: u32,
-        mut members: impl Iterator<Item = NodeId>,
-    ) -> Option<NodeId> {
-        members.find(|member| {
-            self.versions_of(*member).is_some_and(|versions| versions.framework < needed)
-        })
     }
 
     /// Returns whether a node can read snapshots of the group at the versions `present`.

@@ -17,17 +17,11 @@
 
 use bytes::Bytes;
 
-use super::{
-    AnyState, Commands, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Rejection, Replica, Reply,
-    StopReason,
-};
+use super::{AnyState, Commands, EnvelopeRef, GroupCommand, Rejection, Replica, Reply, StopReason};
 use crate::{
     base::codec::DecodeError,
     state::{reply::put_reply, request::MARK},
 };
-
-/// The first version of the framework in which groups accept batches.
-pub const BATCHES_FROM: u32 = 3;
 
 /// The maximum number of commands in a batch. A host cannot do other work within a batch.
 pub const BATCH_COMMANDS_MAX: usize = 64;
@@ -187,12 +181,12 @@ impl<'a> Iterator for BatchReplies<'a> {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know batches.
     pub fn knows_batches(&self) -> bool {
-        self.versions.framework >= BATCHES_FROM
+        self.versions.has_batches()
     }
 
     /// Returns whether all members of the group know batches with idempotency keys.
     pub fn knows_keys_in_batches(&self) -> bool {
-        self.versions.framework >= KEY_SETTINGS_FROM
+        self.versions.has_key_settings()
     }
 
     /// Checks each command of a batch as a single one is checked. Returns the decoded commands.

@@ -111,8 +111,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         cx.undo = undo;
         cx.rerun = rerun.take();
         cx.is_undone_by_caller = self.undoes_failures() && self.state_type.is_atomic(command);
-        // The first framework version accepts replies that decode to another value.
-        let is_checked = self.versions.framework >= 1;
+        let is_checked = self.versions.checks_replies();
         let mut result = self.machine.apply_first(commands, &mut cx, is_checked, out);
         if cx.collected.is_busy {
             result = Err(Rejection::Busy);

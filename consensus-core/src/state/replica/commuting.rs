@@ -86,7 +86,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a family's entry with these commands may be marked.
     pub(crate) fn commutes(&self, entry: &Bytes, commands: &dyn Commands) -> bool {
         // From then on, an idempotency key counts for one state.
-        self.versions.framework >= super::SCOPED_KEYS_FROM
+        self.versions.scopes_keys()
             && commands.batched().is_none()
             && commands.may_share_entry()
             && EnvelopeRef::command(entry).is_some_and(|command| !self.has_effects(&command))

@@ -13,8 +13,7 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::{
-            EFFECTS_FROM, ENTRY_LIMIT, EffectCommand, Item, Kind, NAME_BYTES_MAX, Spans, Tables,
-            letter_of_timer, sinks::SINK_REPLIES_FROM,
+            ENTRY_LIMIT, EffectCommand, Item, Kind, NAME_BYTES_MAX, Spans, Tables, letter_of_timer,
         },
         items::{Collected, EXAMINED_MAX, Trigger, TriggerKind},
         parts::Key,
@@ -44,7 +43,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know effects.
     #[inline]
     pub fn knows_effects(&self) -> bool {
-        self.versions.framework >= EFFECTS_FROM
+        self.versions.has_effects()
     }
 
     /// Returns whether the group refuses callers' commands that could send messages.
@@ -115,7 +114,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn check_effect_command(&self, command: &EffectCommand) -> Result<(), String> {
         let reason = match command {
             _ if !self.knows_effects() => "not all members of the group know effects yet",
-            EffectCommand::Complete { .. } if self.versions.framework < SINK_REPLIES_FROM => {
+            EffectCommand::Complete { .. } if !self.versions.reaches_floor() => {
                 "not all members of the group know the replies of sinks yet"
             }
             EffectCommand::Delete(_) if !self.state_type.effects.is_deletable => {

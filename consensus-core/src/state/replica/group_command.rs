@@ -33,9 +33,6 @@ const TRANSACTION_TAG: u8 = 4;
 /// The maximum number of fields in [`GroupCommand::Raise`]; no struct has so many.
 const FIELDS_MAX: usize = 1 << 16;
 
-/// The first version of the framework that knows [`GroupCommand::DropExpired`].
-pub(super) const DROP_EXPIRED_FROM: u32 = 8;
-
 /// A command of the framework itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

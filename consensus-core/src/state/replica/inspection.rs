@@ -45,7 +45,7 @@ impl<'a> Inspection<'a> {
         let replica = self.0;
         let effects = &replica.effects;
         let mut transactions = to_compact(&replica.transactions.counters()).to_vec();
-        replica.transactions.put(replica.versions.framework, &mut transactions);
+        replica.transactions.put(replica.versions, &mut transactions);
         TableDigests::of(&[
             ("messages", effects.outbox.totals.digest ^ effects.dead_letters.totals.digest),
             ("timers", effects.timers.totals().digest),

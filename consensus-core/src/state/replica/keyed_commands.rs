@@ -3,8 +3,8 @@
 use std::{borrow::Cow, time::Duration};
 
 use super::{
-    AnyState, KEYS_STAY_FROM, Rejection, Replica, Reply,
-    keys::{KeyUsage, SCOPED_KEYS_FROM, earlier, scoped_to_state},
+    AnyState, Rejection, Replica, Reply,
+    keys::{KeyUsage, earlier, scoped_to_state},
 };
 use crate::{
     base::{hash::keyed_digest, time::WallTime},
@@ -99,7 +99,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // This reply replaces that of an earlier failure.
             self.keys.forget(&key);
         }
-        if self.versions.framework < KEYS_STAY_FROM {
+        if !self.versions.keeps_keys_for_a_day() {
             self.keys.remember_in_first_release(&key, digest, reply.clone(), self.now)
         } else {
             self.keys.remember(&key, digest, reply.clone(), self.now)
@@ -126,11 +126,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns the name of a command's key in the table.
     pub(super) fn stored_key<'a>(&self, key: &'a [u8], command: &[u8]) -> Cow<'a, [u8]> {
-        if self.versions.framework < KEYS_STAY_FROM {
+        if !self.versions.keeps_keys_for_a_day() {
             return Cow::Borrowed(key);
         }
         let key = unquoted(key);
-        let is_scoped = self.state_type.is_family && self.versions.framework >= SCOPED_KEYS_FROM;
+        let is_scoped = self.state_type.is_family && self.versions.scopes_keys();
         match split_key(command) {
             // A key that an earlier version has stored counts for the whole group until it expires.
             Some((state, _)) if is_scoped && !self.keys.contains(&key) => {
@@ -158,7 +158,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if has_failed && repeats_until_done(key) && self.versions.undoes_failures() {
             return None;
         }
-        if reply != Err(Rejection::KeyReused) || self.versions.framework < SCOPED_KEYS_FROM {
+        if reply != Err(Rejection::KeyReused) || !self.versions.scopes_keys() {
             return Some(reply);
         }
         // PBFT has a digest of its own, and the key may come from a backup under another protocol.

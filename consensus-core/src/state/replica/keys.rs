@@ -47,16 +47,6 @@ use crate::{
     },
 };
 
-/// The framework version from which on a key counts for one state of a family, and the key of a
-/// transaction chooses its home.
-pub const SCOPED_KEYS_FROM: u32 = 4;
-
-/// The framework version from which on a group has a key lifetime of its own, and batches have keys.
-pub const KEY_SETTINGS_FROM: u32 = 5;
-
-/// The framework version from which on a region removes the keys that it has handed over.
-pub(crate) const MOVED_KEYS_REMOVED_FROM: u32 = 6;
-
 /// How long a key is kept by default, by the time in the log.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -54,7 +54,7 @@ mod wrong;
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
-pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
+pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies};
 use bytes::Bytes;
 #[doc(hidden)]
 pub use commuting::marked;
@@ -64,11 +64,9 @@ pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK};
 pub use group_command::GroupCommand;
 pub(crate) use group_command::check_each;
 pub use keys::{
-    KEY_BYTES_MAX, KEY_LIFETIME, KEY_SETTINGS_FROM, KEYS_MAX, KeyUsage, LONG_REPLIES_BYTES_MAX,
-    SCOPED_KEYS_FROM, SHORT_REPLY_BYTES,
+    KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, KeyUsage, LONG_REPLIES_BYTES_MAX, SHORT_REPLY_BYTES,
 };
 pub(crate) use keys::{scoped_to_state, without_scope};
-pub(crate) use number_jump::NUMBER_JUMP_FROM;
 pub(crate) use observer::Observation;
 #[doc(hidden)]
 pub use observer::key_and_operation;
@@ -82,7 +80,6 @@ pub use size::Size;
 pub use spans::with_key_of;
 #[doc(hidden)]
 pub use stored::StoredStates;
-pub use transactions::TRANSACTIONS_FROM;
 #[doc(hidden)]
 pub use undo::{Spare, Step as CommandStep, Steps};
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
@@ -114,7 +111,7 @@ use crate::{
         process::GroupId,
     },
     state::{
-        effects::{EFFECTS_FROM, Tables},
+        effects::Tables,
         history::{Additions, Builds, Claim, History},
         reply::encode_reply,
         spans::{Mutant as HandOverMutant, Step},
@@ -122,10 +119,6 @@ use crate::{
         transaction::{Parts, TransactionTable},
     },
 };
-
-/// The framework version from which on every idempotency key is kept for its whole day, and a key
-/// in quotes equals the same key without quotes.
-const KEYS_STAY_FROM: u32 = 1;
 
 /// A replica of the state machine `S`.
 #[derive(Clone, Debug)]
@@ -622,11 +615,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             GroupCommand::Repair(step) => self.execute_repair_step(step),
             GroupCommand::HandOver(step) => self.execute_step(step, None),
             GroupCommand::Raise { to, fields } => {
-                if self.versions.framework < KEYS_STAY_FROM && to.framework >= KEYS_STAY_FROM {
+                if !self.versions.keeps_keys_for_a_day() && to.keeps_keys_for_a_day() {
                     self.keys.unquote();
                 }
                 self.note_former_homes(to.framework);
-                if !self.knows_effects() && to.framework >= EFFECTS_FROM {
+                if !self.knows_effects() && to.has_effects() {
                     // The group may come from a backup whose cluster has gone on to draw numbers.
                     self.effects.numbers.counter = self.applied.0;
                     self.effects.numbers.origin = self.now.0 as u32;
@@ -647,7 +640,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 encode_reply(&mut self.scratch, &self.now.0, true)
             }
             // Only a faulty replica sends it so early. A snapshot could not keep it.
-            GroupCommand::KeyLifetime(_) if self.versions.framework < KEY_SETTINGS_FROM => {
+            GroupCommand::KeyLifetime(_) if !self.versions.has_key_settings() => {
                 Err(Rejection::Malformed)
             }
             GroupCommand::KeyLifetime(lifetime) => {

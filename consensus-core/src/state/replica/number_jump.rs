@@ -13,9 +13,6 @@ use crate::{
     state::reply::encode_reply,
 };
 
-/// The framework version from which on groups know [`JumpNumbers`](super::GroupCommand).
-pub(crate) const NUMBER_JUMP_FROM: u32 = 8;
-
 /// A time in the year 2001, in microseconds. No log that began at zero reaches this index.
 const JUMPED_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
@@ -30,7 +27,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether all members know the entry that lets the numbers jump.
     pub(crate) fn knows_number_jump(&self) -> bool {
-        self.versions.framework >= NUMBER_JUMP_FROM
+        self.versions.jumps_numbers()
     }
 
     /// Raises the revisions, and the index that commands see, to the time in microseconds. Only the

@@ -217,7 +217,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn read_ended_page(&self, step: &Step) -> Result<Option<ReadPage>, StopReason> {
         let Some(region) = &self.region else { return Ok(None) };
         let Action::Load { piece, ends_page: true, .. } = &step.action else { return Ok(None) };
-        if !region.own.after(step, Default::default()).is_some() {
+        if region.own.after(step, Default::default()).is_none() {
             return Ok(None);
         }
         let pieces: Vec<&[u8]> = region.pieces.iter().chain([piece]).map(Bytes::as_ref).collect();

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use super::{
-    AnyState, Commands, KEYS_STAY_FROM, Read, Replica,
+    AnyState, Commands, Read, Replica,
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
-    group_command::{DROP_EXPIRED_FROM, GroupCommand},
-    keys::{KEY_SETTINGS_FROM, earlier},
+    group_command::GroupCommand,
+    keys::earlier,
 };
 use crate::{
     base::{
@@ -63,17 +63,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Ok(GroupCommand::Claim(claim))) => {
                 return self.check_untrusted_claim(&claim).map(|()| None);
             }
-            Some(Ok(GroupCommand::KeyLifetime(_)))
-                if self.versions.framework < KEY_SETTINGS_FROM =>
-            {
+            Some(Ok(GroupCommand::KeyLifetime(_))) if !self.versions.has_key_settings() => {
                 return Err("not all members of the group know key lifetimes yet".to_owned());
             }
             Some(Ok(GroupCommand::DemandDecision { .. })) if !self.knows_demands() => {
                 return Err("not all members of the group know demands yet".to_owned());
             }
-            Some(Ok(GroupCommand::DropExpired { .. }))
-                if self.versions.framework < DROP_EXPIRED_FROM =>
-            {
+            Some(Ok(GroupCommand::DropExpired { .. })) if !self.versions.reaches_floor() => {
                 return Err("not all members of the group know erasure yet".to_owned());
             }
             Some(Ok(GroupCommand::DropRenewedKeys { .. }))
@@ -327,7 +323,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// keys. Such an entry must be refused, since no key is removed within its lifetime.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
         let room = limit.saturating_sub(self.unsettled_keys());
-        let are_keys_many = self.keys.len() >= room && self.versions.framework >= KEYS_STAY_FROM;
+        let are_keys_many = self.keys.len() >= room && self.versions.keeps_keys_for_a_day();
         if !are_keys_many && self.machine.own_keys(self.now) < limit {
             return false;
         }

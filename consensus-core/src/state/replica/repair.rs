@@ -17,9 +17,6 @@ use crate::{
     state::{request::MARK, transaction::Parts},
 };
 
-/// The first version of the framework that knows repairs.
-pub const REPAIRS_FROM: u32 = 8;
-
 /// An entry of a repair. Its reply is its index, or `None` if it has come too late to count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairStep {
@@ -65,7 +62,7 @@ pub(super) struct Pieces {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Checks a step before it enters the log.
     pub(super) fn check_repair_step(&self, step: &RepairStep) -> Result<(), String> {
-        if self.versions.framework < REPAIRS_FROM {
+        if !self.versions.reaches_floor() {
             return Err("not all members of the group know repairs yet".to_owned());
         }
         // Its states could not be checked now, and might stop all replicas later.

@@ -27,9 +27,9 @@ use rmp_serde::decode::Error;
 #[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
-    AnyState, Replica, StopReason, TRANSACTIONS_FROM, Versions,
+    AnyState, Replica, StopReason, Versions,
     group_command::{put_fields, take_fields},
-    keys::{KEY_SETTINGS_FROM, Keys},
+    keys::Keys,
     sessions::Sessions,
 };
 use crate::{
@@ -45,9 +45,6 @@ use crate::{
     contract::log::Index,
     state::{effects::Tables, restore_error::RestoreError, spans::Ownership},
 };
-
-/// The framework version from which on the tables may have 4 GiB or more.
-const LONG_TABLES_FROM: u32 = 8;
 
 /// Stands in place of the length of such tables. The tables are never empty, so no length is 0.
 const LONG_LENGTH_FOLLOWS: u32 = 0;
@@ -108,7 +105,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let [head, tail] = self.tables_around_keys();
         let keys = &self.keys;
         let length = head.len() + keys.encoded_bytes() + tail.len();
-        write_length_of_tables(length as u64, self.versions.framework, out)?;
+        write_length_of_tables(length as u64, out)?;
         out.write_all(&head)?;
         keys.write(out)?;
         out.write_all(&tail)
@@ -285,13 +282,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_u32(out, self.saved_form());
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
-        if versions.framework >= TRANSACTIONS_FROM {
-            self.transactions.put(versions.framework, out);
+        if versions.has_transactions() {
+            self.transactions.put(*versions, out);
         }
         if versions.has_claims() {
             put_bytes(out, &to_compact(&self.history));
         }
-        if versions.framework >= KEY_SETTINGS_FROM {
+        if versions.has_key_settings() {
             put_u64(out, self.key_lifetime.as_millis() as u64);
             self.put_repair(out);
             self.put_index_offset(out);
@@ -314,14 +311,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.passed_over.insert(Index(take_u64(input)?));
             Ok(())
         })?;
-        if self.versions.framework >= TRANSACTIONS_FROM && !input.is_empty() {
-            let framework = self.versions.framework;
-            self.transactions.take(input, self.state_type, self.group, self.applied, framework)?;
+        if self.versions.has_transactions() && !input.is_empty() {
+            self.transactions.take(
+                input,
+                self.state_type,
+                self.group,
+                self.applied,
+                self.versions,
+            )?;
         }
         if self.versions.has_claims() {
             self.history = from_compact(&take_bytes(input)?, "history")?;
         }
-        if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
+        if self.versions.has_key_settings() && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);
             self.take_repair(input)?;
             self.take_index_offset(input)?;
@@ -331,15 +333,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 }
 
-fn write_length_of_tables(length: u64, framework: u32, out: &mut dyn Write) -> io::Result<()> {
+fn write_length_of_tables(length: u64, out: &mut dyn Write) -> io::Result<()> {
     if let Ok(short_length) = u32::try_from(length) {
         return out.write_all(&short_length.to_le_bytes());
-    }
-    if framework < LONG_TABLES_FROM {
-        return Err(io::Error::other(
-            "sessions and keys take more than 4 GiB, which the previous release cannot read; \
-             finish the update of all nodes, or lower `idempotency_key_lifetime`",
-        ));
     }
     out.write_all(&LONG_LENGTH_FOLLOWS.to_le_bytes())?;
     out.write_all(&length.to_le_bytes())
@@ -414,25 +410,22 @@ impl<'a> TableReader<'a> {
 mod tests {
     use super::*;
 
-    // Goal: tables of any length can be saved, and the previous release gets only the form that it
-    // knows.
-    // Method: write and read the lengths around 4 GiB, at both versions of the framework.
+    // Goal: tables of any length can be saved.
+    // Method: write and read the lengths around 4 GiB.
     #[test]
     fn tables_may_exceed_four_gibibytes() {
-        let encode = |length, framework| {
+        let encode = |length| {
             let mut bytes = Vec::new();
-            write_length_of_tables(length, framework, &mut bytes).map(|()| bytes)
+            write_length_of_tables(length, &mut bytes).map(|()| bytes)
         };
         let longest_short = u64::from(u32::MAX);
         for length in [32, longest_short, longest_short + 1, 256 << 30] {
-            let bytes = encode(length, LONG_TABLES_FROM).unwrap();
+            let bytes = encode(length).unwrap();
             let mut unread = bytes.as_slice();
             assert_eq!(TableReader::new(&mut unread).unwrap().input.limit(), length);
             assert!(unread.is_empty());
         }
-        assert_eq!(encode(longest_short, LONG_TABLES_FROM - 1).unwrap(), [0xff; 4]);
-        let refusal = encode(longest_short + 1, LONG_TABLES_FROM - 1).unwrap_err();
-        assert!(refusal.to_string().contains("finish the update"), "{refusal}");
+        assert_eq!(encode(longest_short).unwrap(), [0xff; 4]);
     }
 
     // Goal: the check of a large snapshot finds the state after both forms of the length.

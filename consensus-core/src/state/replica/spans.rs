@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply,
-    keys::MOVED_KEYS_REMOVED_FROM, pages::ReadPage, transaction_keys::FORMER_HOMES,
+    AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply, pages::ReadPage,
+    transaction_keys::FORMER_HOMES,
 };
 #[cfg(feature = "mutants")]
 use crate::base::bug_switch::Bugs;
@@ -18,28 +18,21 @@ use crate::{
     },
     contract::log::Index,
     state::{
-        effects::{EFFECTS_FROM, EffectCommand, EffectQuery, FORMER_BOUNDS_FROM, Staged},
+        effects::{EffectCommand, EffectQuery, Staged},
         request::split_key,
         spans::{
             Action, Counters, Layout, Mutant, Ownership, Phase, Progress, Rules, Settlement, Span,
             Step,
         },
-        transaction::{BUSY_HOMES_FROM, Call, Parts, TransactionCommand},
+        transaction::{Call, Parts, TransactionCommand},
     },
 };
 
 /// How many keys one entry looks at when it frees data. Callers wait for so long.
 const SWEPT_MAX: usize = 4_096;
 
-/// The first version of the framework in which a merge compares the times of its two regions.
-const TIMES_COMPARED_FROM: u32 = 6;
-
 /// How far these times may be apart. It allows for the entry's way from one log to the other.
 const TIMES_APART_MS_MAX: u64 = 10_000;
-
-/// The first version of the framework in which a settlement removes prepared calls. A node may
-/// rebuild its state from an older seed, and must then get the same state as before.
-const BRANCHES_SETTLED_FROM: u32 = 8;
 
 /// What a replica of a region has for hand-overs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -221,7 +214,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // A commit out of the order of locks must not wait for a hand-over. The hand-over waits for
         // other transactions, which may be waiting for this one in another group.
         let must_not_wait = matches!(command, TransactionCommand::Commit { waits: false, .. })
-            && self.versions.framework >= BUSY_HOMES_FROM;
+            && self.versions.allows_busy_homes();
         for Call::Command(operation) | Call::Query(operation) in command.calls() {
             match self.check_operation(operation, true) {
                 Err(Rejection::Locked) if must_not_wait => return Err(Rejection::Moved),
@@ -230,8 +223,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         match command {
             TransactionCommand::Begin { key, .. } => {
-                let scope = self.scope_of(key).map(|(state, _)| state);
-                let owner = scope;
+                let owner = self.scope_of(key).map(|(state, _)| state);
                 owner.or_else(|| key.claimed()).map_or(Ok(()), |owner| self.check_key(owner, true))
             }
             TransactionCommand::Commit { .. } if self.owns_nothing() => Err(Rejection::Moved),
@@ -339,7 +331,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             fields: self.fields.clone(),
             key_lifetime: self.key_lifetime,
             origin: self.effects.numbers.origin,
-            time: (self.versions.framework >= TIMES_COMPARED_FROM).then_some(self.now),
+            time: Some(self.now),
         }
     }
 
@@ -461,7 +453,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 std::mem::take(&mut region.staged),
             );
             let is_merge = region.own.span.is_some();
-            if is_merge && self.versions.framework >= FORMER_BOUNDS_FROM {
+            if is_merge && self.versions.records_former_bounds() {
                 // Subscribers with a cursor from before the merge need this bound to resume.
                 self.effects.add_former_bound(&span.start);
             }
@@ -476,7 +468,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether the group removes the idempotency keys of a span that it gives away.
     pub(super) fn removes_moved_keys(&self) -> bool {
-        self.versions.framework >= MOVED_KEYS_REMOVED_FROM
+        self.versions.removes_moved_keys()
     }
 
     /// Frees some of the data outside the group's span, which is left after the group has released
@@ -528,7 +520,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return;
         }
         // Snapshots of earlier versions could not keep the ownership.
-        self.versions.framework = self.versions.framework.max(EFFECTS_FROM);
+        self.versions = self.versions.with_effects();
         // A loaded span may have been assigned to this copy, so its staged effects are taken over.
         // If it was not, they are removed again below.
         if let Some(mut region) = self.region.take() {
@@ -541,7 +533,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             ..settlement.ownership()
         };
         self.effects.keep_messages(&kept);
-        if self.versions.framework >= BRANCHES_SETTLED_FROM {
+        if self.versions.settles_branches() {
             // A commit would run such a call on an empty state, and send its messages again.
             let is_kept = |key: &str| {
                 kept.span.as_ref().is_some_and(|span| kept.layout.is_in(key.as_bytes(), span))

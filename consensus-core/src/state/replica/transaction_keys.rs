@@ -6,18 +6,16 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use twox_hash::XxHash3_128;
 
-use super::{
-    AnyState, Rejection, Replica, Reply, TRANSACTIONS_FROM,
-    keys::{SCOPED_KEYS_FROM, concatenated},
-};
+use super::{AnyState, Rejection, Replica, Reply, keys::concatenated};
+use crate::state::versions::Versions;
 use crate::{
     base::codec::Decode,
     state::{
         request::unquoted,
         transaction::{
             Answer, Decision, KeyHome, KeyState, TransactionCommand, TransactionId, TransactionKey,
-            key::{CLAIM, JOINS_FROM, yields_to},
-            scope::{KeptReplies, KeyTask, SCOPES_FROM},
+            key::{CLAIM, yields_to},
+            scope::{KeptReplies, KeyTask},
         },
     },
 };
@@ -31,7 +29,7 @@ const REFUSAL: u8 = 0xfb;
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know keys with a scope.
     pub(super) fn knows_scopes(&self) -> bool {
-        self.versions.framework >= SCOPES_FROM
+        self.versions.has_scopes()
     }
 
     /// Returns the state's key and the caller's key, if a key has a scope.
@@ -52,8 +50,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Notes, before the group is raised to `framework`, that it has had transactions whose calls
     /// chose their homes.
     pub(super) fn note_former_homes(&mut self, framework: u32) {
-        if (TRANSACTIONS_FROM..SCOPED_KEYS_FROM).contains(&self.versions.framework)
-            && framework >= SCOPED_KEYS_FROM
+        if self.versions.has_transactions()
+            && !self.versions.scopes_keys()
+            && Versions::of_framework(framework).scopes_keys()
         {
             self.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
         }
@@ -75,12 +74,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.other_holder_of_key(id, key).is_some() {
             return Err(Rejection::Locked);
         }
-        let keys_choose_homes = self.versions.framework >= SCOPED_KEYS_FROM;
+        let keys_choose_homes = self.versions.scopes_keys();
         let mut state = self.key_state(key)?;
         if let Some(Ok(KeyState::Claimed(by))) = state
             && by != id
             && yields_to(id, by)
-            && self.versions.framework >= JOINS_FROM
+            && self.versions.lets_claims_yield()
         {
             return self.encode(&Answer::Locked { by });
         }

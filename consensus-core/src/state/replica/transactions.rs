@@ -17,14 +17,11 @@ use crate::{
         request::{MARK, split_key},
         state_machine::operation_name,
         transaction::{
-            Answer, Blocked, Call, DEMANDS_FROM, LockTable, Parts, Site, TransactionCommand,
-            TransactionId, TransactionQuery, Unfinished, scope::KeyTask,
+            Answer, Blocked, Call, LockTable, Parts, Site, TransactionCommand, TransactionId,
+            TransactionQuery, Unfinished, scope::KeyTask,
         },
     },
 };
-
-/// The first version of the framework in which groups take part in transactions.
-pub const TRANSACTIONS_FROM: u32 = 2;
 
 /// If another group's time is further ahead, its clocks were wrong. Following it must then expire
 /// no idempotency key, which takes a pass over all of them.
@@ -106,12 +103,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether all members of the group know transactions.
     pub fn knows_transactions(&self) -> bool {
-        self.versions.framework >= TRANSACTIONS_FROM
+        self.versions.has_transactions()
     }
 
     /// Returns whether all members of the group know [`GroupCommand::DemandDecision`].
     pub(super) fn knows_demands(&self) -> bool {
-        self.versions.framework >= DEMANDS_FROM
+        self.versions.takes_demands()
     }
 
     pub(super) fn answer_demand(&mut self, id: TransactionId, expires: WallTime) -> Reply {

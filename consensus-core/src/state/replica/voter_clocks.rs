@@ -8,7 +8,7 @@
 //!
 //! * The clock reading of a peer is advanced by the monotonic time since it was received, also
 //!   while the peer is down.
-//! * A voter may have reported no reading, because it runs the first release or was always down. It
+//! * A voter may have reported no reading, because it was always down. It
 //!   counts as the slowest known clock. If no other voter has reported a reading, this node's own
 //!   clock is used.
 //! * Witnesses vote, so their clocks count. The clocks of learners do not.

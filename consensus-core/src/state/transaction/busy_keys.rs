@@ -13,10 +13,6 @@ use crate::{
     state::request::{Call, split_key},
 };
 
-/// The first version of the framework in which a home may be out of the order of locks. Before it,
-/// a commit could wait for a hand-over that was waiting for the commit.
-pub const BUSY_HOMES_FROM: u32 = 6;
-
 /// The number of counters. Keys with the same hash share one. All counters are halved every
 /// `COUNTERS` uses, so the counter of a rare key stays near one.
 const COUNTERS: usize = 4_096;

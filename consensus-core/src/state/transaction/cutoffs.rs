@@ -18,9 +18,6 @@ use crate::{
     state::transaction_id::TransactionId,
 };
 
-/// The first version of the framework in which a group can demand a decision.
-pub const DEMANDS_FROM: u32 = 6;
-
 /// For how long a transaction can still be committed after the first demand for its decision. It
 /// is longer than the default timeout, so most transactions never get a cutoff.
 pub const DEMAND_GRACE: Duration = Duration::from_secs(10);

@@ -2,7 +2,7 @@
 //!
 //! A key without a scope (`scope.rs`) chooses the home of its transaction, so that repeats with other
 //! calls meet in one group.
-//! Before [`SCOPED_KEYS_FROM`](crate::replica::SCOPED_KEYS_FROM), the calls chose it: that group is
+//! Before [keys were scoped](crate::replica::Versions::scopes_keys), the calls chose it: that group is
 //! the *former home*. Each attempt first *claims* its key at the key's own group, whose answer says
 //! where the decision is stored. So all attempts with a key agree on that, also during an update.
 //!
@@ -20,9 +20,6 @@ use crate::{
 
 /// The first byte of a key in a claim.
 pub(crate) const CLAIM: u8 = 0xff;
-
-/// The first version of the framework in which a claim can yield.
-pub(crate) const JOINS_FROM: u32 = 8;
 
 /// The bits of an id that say that its claim yields, and their value then. With this mark in the
 /// id, the entry has the same form as in earlier releases.

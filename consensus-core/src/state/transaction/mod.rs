@@ -53,14 +53,14 @@ mod table;
 
 pub use answer::Answer;
 pub(crate) use branch::{Position, Site};
-pub use busy_keys::{BUSY_HOMES_FROM, BusyKeys};
+pub use busy_keys::BusyKeys;
 pub(crate) use calls::carry_out;
 pub use command::{
     CALLS_MAX, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,
     TransactionCommand, TransactionKey, TransactionQuery,
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
-pub use cutoffs::{DEMAND_GRACE, DEMANDS_FROM};
+pub use cutoffs::DEMAND_GRACE;
 pub use key::KeyHome;
 pub(crate) use key::KeyState;
 pub use lock_queue::{Admission, LockQueue};

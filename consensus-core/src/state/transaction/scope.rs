@@ -25,9 +25,6 @@ use crate::{
     state::request::unquoted,
 };
 
-/// The first version of the framework in which the key of a transaction can have a scope.
-pub const SCOPES_FROM: u32 = 8;
-
 /// The first byte of such a key in an entry. The state's key follows, with its length, and then the
 /// caller's key.
 const SCOPED: u8 = 0xfb;

@@ -12,10 +12,11 @@ use super::{
     command::{
         Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionKey, TransactionQuery,
     },
-    cutoffs::{Cutoffs, DEMANDS_FROM},
+    cutoffs::Cutoffs,
     locks::{ChangeTable, LockTable},
-    scope::{KeptReplies, SCOPES_FROM},
+    scope::KeptReplies,
 };
+use crate::state::versions::Versions;
 use crate::{
     base::{
         codec::{
@@ -617,11 +618,11 @@ impl TransactionTable {
     }
 
     /// Appends everything that a snapshot must contain.
-    pub(crate) fn put(&self, framework: u32, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, versions: Versions, out: &mut Vec<u8>) {
         put_all(out, self.branches.iter(), |out, (id, branch)| {
             id.encode(out);
             branch.put(out);
-            if framework >= SCOPES_FROM {
+            if versions.has_scopes() {
                 put_list(out, branch.key.as_slice());
             }
         });
@@ -632,7 +633,7 @@ impl TransactionTable {
                 id.encode(out);
                 put_u64(out, at.0);
                 put_list(out, participants);
-                if framework >= SCOPES_FROM {
+                if versions.has_scopes() {
                     put_list(out, replies.as_slice());
                 }
             },
@@ -641,7 +642,7 @@ impl TransactionTable {
             id.encode(out);
             overridden.encode(out);
         });
-        if framework >= DEMANDS_FROM {
+        if versions.takes_demands() {
             self.cutoffs.encode(out);
         }
     }
@@ -653,7 +654,7 @@ impl TransactionTable {
         state: &StateType,
         group: GroupId,
         index: Index,
-        framework: u32,
+        versions: Versions,
     ) -> Result<(), DecodeError> {
         self.changes = ChangeTable::new(index);
         take_all(input, |input| {
@@ -661,7 +662,7 @@ impl TransactionTable {
             let branch = Branch::take(input, group, |calls| Parts::of_calls(state, calls))?;
             self.locks.lock(id, &branch.parts);
             self.branches.insert(id, branch);
-            if framework >= SCOPES_FROM
+            if versions.has_scopes()
                 && let Some(key) = take_list(input, 1)?.pop()
             {
                 self.hold_key(id, &key);
@@ -672,7 +673,7 @@ impl TransactionTable {
             let id = TransactionId::decode(input)?;
             let at = WallTime(take_u64(input)?);
             let participants = take_list(input, REGIONS_MAX)?;
-            let replies = if framework >= SCOPES_FROM { take_list(input, 1)?.pop() } else { None };
+            let replies = if versions.has_scopes() { take_list(input, 1)?.pop() } else { None };
             self.committed.insert(id, Committed { at, participants, replies });
             Ok(())
         })?;
@@ -680,7 +681,7 @@ impl TransactionTable {
             self.overrides.insert(TransactionId::decode(input)?, Override::decode(input)?);
             Ok(())
         })?;
-        if framework >= DEMANDS_FROM {
+        if versions.takes_demands() {
             self.cutoffs = Cutoffs::decode(input)?;
         }
         Ok(())

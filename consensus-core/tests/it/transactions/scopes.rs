@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Submission, Ticket, Time,
     codec::{Decode, Encode},
-    internal::{KeptReplies, KeyTask, SCOPES_FROM, request_with, scoped_key, split_off_replies},
+    internal::{KeptReplies, KeyTask, request_with, scoped_key, split_off_replies},
     replica::{Body, GroupCommand, Rejection, Replica},
     spans::{Action, Layout, Step},
     transaction::{
@@ -150,7 +150,7 @@ fn only_the_owner_of_a_scope_takes_claims() {
 // Goal: no branch holds a key while the snapshots of its group could not keep that.
 #[test]
 fn scopes_await_their_version() {
-    let mut group = Group::of_framework(1, SCOPES_FROM - 1);
+    let mut group = Group::of_framework(1, 7);
     assert_eq!(prepare(&mut group, ID), Err(Rejection::Malformed));
     group.raise();
     assert_eq!(prepare(&mut group, ID), Ok(Answer::Accepted { replies: balances([70]) }));

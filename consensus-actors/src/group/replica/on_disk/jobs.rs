@@ -84,7 +84,6 @@ impl ReplicaHost {
     fn start_next_job(&mut self) {
         let me = self.me();
         let began = self.now();
-        let knows_chained_rows = self.knows_chained_rows();
         let Some(disk) = &mut self.on_disk else { return };
         if disk.jobs.is_running || disk.jobs.retry_at.is_some() {
             return;
@@ -103,8 +102,7 @@ impl ReplicaHost {
         let peer_table = self.context.peer_table.clone();
         workers(Box::new(move || {
             let Some(file) = file.upgrade() else { return };
-            if !file.is_chaining_allowed() && peer_table.try_allow_chained_rows(knows_chained_rows)
-            {
+            if !file.is_chaining_allowed() && peer_table.try_allow_chained_rows() {
                 file.allow_chaining();
             }
             let result = match job.clone() {

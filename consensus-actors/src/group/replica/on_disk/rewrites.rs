@@ -7,10 +7,7 @@ use consensus_core::Time;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::jobs::FileJob;
-use crate::{
-    group::replica::ReplicaHost,
-    storage::rows::{CHAINED_ROWS_FROM, Rewritten},
-};
+use crate::{group::replica::ReplicaHost, storage::rows::Rewritten};
 
 /// A file is rewritten if it takes more than so many times the size of its rows.
 const SIZE_FACTOR_MAX: u64 = 3;
@@ -31,11 +28,6 @@ pub(super) struct Rewrites {
 }
 
 impl ReplicaHost {
-    /// Returns whether no member of the group can go back to a release that knows only format 1.
-    pub(super) fn knows_chained_rows(&self) -> bool {
-        self.server.rules().versions().framework >= CHAINED_ROWS_FROM
-    }
-
     /// Reports to `done` when the file has been replaced by one without the leftovers of earlier
     /// checkpoints. Drops it if the replica loses its rows first.
     pub(crate) fn request_rewrite(&mut self, done: oneshot::Sender<()>) {
@@ -54,14 +46,14 @@ impl ReplicaHost {
     }
 
     pub(super) fn rewrite_if_due(&mut self, now: Time, file_bytes: u64) {
-        let knows_chained_rows = self.knows_chained_rows();
         let Some(disk) = &mut self.on_disk else { return };
         let Some(rows) = &disk.rows else { return };
         // An empty file takes some space too.
         let overhead = self.context.surroundings.limits.chunk_bytes as u64;
         let is_due = match rows.usage().stored_bytes {
             Some(stored) => file_bytes > SIZE_FACTOR_MAX * stored + overhead,
-            None => knows_chained_rows,
+            // The file has format 1.
+            None => true,
         };
         disk.rewrites.requests.retain(|done| !done.is_closed());
         if (is_due || !disk.rewrites.requests.is_empty())

@@ -257,8 +257,8 @@ impl PeerTable {
     }
 
     /// See [`Store::try_allow_chained_rows`].
-    pub(crate) fn try_allow_chained_rows(&self, is_due: bool) -> bool {
-        self.0.storing.store().try_allow_chained_rows(is_due)
+    pub(crate) fn try_allow_chained_rows(&self) -> bool {
+        self.0.storing.store().try_allow_chained_rows()
     }
 
     /// Reports that this node is excluded from its cluster, in the log and in its standing. It

@@ -33,9 +33,9 @@ pub(crate) trait Store: Send + Sync {
         Ok(())
     }
 
-    /// Returns whether files of rows may have format 2. If `is_due`, first makes durable that
+    /// Returns whether files of rows may have format 2. First makes durable that
     /// releases without that format must not use this data directory any more.
-    fn try_allow_chained_rows(&self, _is_due: bool) -> bool {
+    fn try_allow_chained_rows(&self) -> bool {
         false
     }
 }

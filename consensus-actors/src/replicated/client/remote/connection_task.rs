@@ -11,7 +11,7 @@ use consensus_core::{
     },
     codec::{Decode, DecodeError, take_u32},
     internal::expire_calls,
-    replica::BATCHES_FROM,
+    replica::Versions,
     sorted::SortedMap,
 };
 use tokio::{
@@ -237,9 +237,10 @@ impl ConnectionTask {
                     }
                 }
                 Kind::Release => {
-                    self.sends_batches = take_u32(&mut item.bytes)? >= BATCHES_FROM;
-                    // A node of an earlier release sends only the version.
-                    self.gate.sync_time_ms = take_u32(&mut item.bytes).unwrap_or(0);
+                    let versions = Versions::of_framework(take_u32(&mut item.bytes)?);
+                    self.sends_batches = versions.has_batches();
+
+                    self.gate.sync_time_ms = take_u32(&mut item.bytes)?;
                 }
                 Kind::Message
                 | Kind::Request

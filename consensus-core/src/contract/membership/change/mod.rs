@@ -89,13 +89,6 @@ impl Change {
         self.steps().iter().any(|step| matches!(step, Self::Witness { .. }))
     }
 
-    /// Returns whether the change removes or replaces `member`.
-    pub(crate) fn removes(&self, member: NodeId) -> bool {
-        self.steps().iter().any(|step| {
-            matches!(step, Self::Remove { node } | Self::Replace { old: node, .. } if *node == member)
-        })
-    }
-
     /// Returns the single changes in this one.
     fn steps(&self) -> &[Self] {
         match self {

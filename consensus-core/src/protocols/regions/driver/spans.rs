@@ -13,7 +13,6 @@ use crate::{
     base::{sorted, time::Time},
     contract::process::GroupId,
     protocols::regions::{Command, Size, root_of, splits::name_after_split},
-    state::effects::EFFECTS_FROM,
 };
 
 /// For how long a region must be too busy before it is split.
@@ -60,7 +59,7 @@ impl<'a> Row<'a> {
         let (_, led) = self.leader?;
         let is_current =
             self.region.hand_over.is_none() && led.size.epoch == self.region.keys.epoch;
-        let knows_hand_overs = led.versions.framework >= EFFECTS_FROM;
+        let knows_hand_overs = led.versions.has_effects();
         (is_current && knows_hand_overs).then_some(&led.size)
     }
 }
