@@ -133,8 +133,9 @@ pub mod saga;
 pub mod workflow;
 // A ready-made state for unique values.
 pub mod unique;
-// PostgreSQL in transactions.
-mod participants;
+// PostgreSQL in transactions and sagas.
+#[cfg(feature = "postgres")]
+mod postgres;
 // The builder, HTTP and the command line.
 mod api;
 // Whole clusters in one process.

@@ -47,16 +47,16 @@ pub use crate::{
         items::{Trigger, TriggerKind},
         keyed::read_map_length,
         replica::{
+            disk::{
+                head::deleted_bytes,
+                prediction::{rows_of_call, rows_of_entry},
+                upkeep::StaleRows,
+            },
             export::{ExportedState, SavedHead},
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
             keyed_commands::{UNTIL_DONE, repeats_until_done},
             repair::RepairStep,
-            stored::{
-                head::deleted_bytes,
-                prediction::{rows_of_call, rows_of_entry},
-                upkeep::StaleRows,
-            },
         },
         reply::is_encoded_error,
         scan::has_spent_read_budget,

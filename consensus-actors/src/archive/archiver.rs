@@ -29,8 +29,8 @@ use crate::{
     },
     group::write_pause::INTERVAL_FACTOR,
     node::{
-        backup::{follow::Request, last_backup::Stored},
-        seed::format::Part,
+        data_directory::seed::format::Part, operations::backup::follow::Request,
+        peer_questions::Stored,
     },
     surroundings::Surroundings,
 };

@@ -6,7 +6,7 @@ use age::{Decryptor, Encryptor, Identity, Recipient};
 use sha2::{Digest, Sha256};
 
 use super::store::{REQUESTS_AT_ONCE, Store};
-use crate::node::seed::{
+use crate::node::data_directory::seed::{
     format::{Part, Reader},
     write_all_parts,
 };

@@ -12,7 +12,7 @@ use consensus_core::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::objects::{Archive, compress, data_path, decompress, is_loss, length_in};
-use crate::node::backup::entries::Process;
+use crate::node::operations::backup::entries::Process;
 
 pub(super) const FORMAT: u32 = 1;
 

@@ -17,13 +17,13 @@ use crate::{
     base::{known_bugs::ArchiveBug, timestamp::format_time},
     group::spool::Entries,
     node::{
-        backup::{
-            copies::Mark,
-            restore::{Contents, StateInfo},
-        },
-        seed::{
+        data_directory::seed::{
             Seed, WITH_REPLAY, check_parts,
             format::{Header, Part, Replay, Writer},
+        },
+        operations::backup::{
+            copies::Mark,
+            restore::{Contents, StateInfo},
         },
     },
     surroundings::{DiskPath, Surroundings, disk::Open},
@@ -197,9 +197,7 @@ impl<'a> PointReader<'a> {
         let paths = hashes.iter().map(|hash| data_path(&name.generation, hash));
         for (done, answer) in self.archive.read_each(paths).enumerate() {
             (self.progress)(format_args!("{done} of {} objects", hashes.len()));
-            let parts = match answer.and_then(|stored| self.archive.parts_in(stored)) {
-                read => read?,
-            };
+            let parts = answer.and_then(|stored| self.archive.parts_in(stored))?;
             for part in parts {
                 assembly.add(part, marks, sink)?;
             }

@@ -111,7 +111,7 @@ pub(crate) enum ErasureBug {
     /// Old snapshots stay.
     SnapshotsKept,
     /// A file of rows is not rewritten.
-    FreePagesKept,
+    RowsNotRewritten,
     /// The journal's files stay.
     JournalKept,
 }

@@ -11,8 +11,6 @@ pub(crate) mod hidden;
 pub(crate) mod invariants;
 pub(crate) mod json;
 pub(crate) mod known_bugs;
-#[cfg(feature = "postgres")]
-pub(crate) mod postgres;
 pub(crate) mod runtime;
 pub(crate) mod simulation;
 pub(crate) mod suggest;

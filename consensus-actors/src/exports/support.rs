@@ -48,9 +48,6 @@ pub use crate::{
     group::calls::call::{
         Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
     },
-    node::{
-        decisions::calls::Deciding,
-        hosting::{family::HostingFamily, group::Hosting},
-    },
+    node::{decisions::calls::Deciding, families::HostingFamily, hosting::group::Hosting},
     replicated::{client::remote::Connecting, simulate::Whole},
 };

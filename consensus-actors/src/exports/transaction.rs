@@ -40,7 +40,7 @@
 //! limits, and [`consensus_core::transaction`] describes the protocol.
 
 #[cfg(feature = "postgres")]
-pub use crate::participants::postgres;
+pub use crate::postgres::branches as postgres;
 pub use crate::transactions::{
     Append, BranchInfo, Bytes, CommitProtocol, Each, One, Part, Participant, ParticipantFuture,
     Parts, RemoteParticipant, Service, ServiceBranch, Transaction, TransactionId, Vote,

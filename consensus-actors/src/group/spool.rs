@@ -1,7 +1,7 @@
 //! Keeps the entries that this node's replicas have applied, so that an archiver can fetch them.
 //!
 //! The spool is only a cache. It never makes a replica wait, and may drop entries at any time. The
-//! entries of all groups share numbered *segments*. `node/backup/spool_files.rs` moves these to files.
+//! entries of all groups share numbered *segments*. `node/operations/backup/spool_files.rs` moves these to files.
 
 use std::{
     collections::VecDeque,

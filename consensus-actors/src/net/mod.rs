@@ -2,8 +2,6 @@
 
 pub(crate) mod access;
 pub(crate) mod keys;
-#[cfg(feature = "postgres")]
-pub(crate) mod postgres;
 pub(crate) mod tls;
 #[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub(crate) mod transport;

@@ -1,8 +1,7 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
 //!
 //! [`Shared`] holds the services. An operation that needs several of them is a function that takes
-//! the node. Each module below imports from those above it; `.ci/check-imports` lists the
-//! exceptions, with their reasons.
+//! the node. Each module below imports only from those above it.
 
 // The settings in use.
 pub(crate) mod settings;
@@ -16,38 +15,35 @@ pub(crate) mod peer_questions;
 // The node's own files, and the lock on them.
 pub(crate) mod data_directory;
 
-// The first state of a restored cluster, and the format of backups.
-pub(crate) mod seed;
-
 // Certificates, roles, and the check of each call.
 pub(crate) mod access;
+
+// Checks the settings of a group, and turns them into its protocol's configuration.
+pub(crate) mod group_config;
 
 // This node's part of the group that records the cluster's members and groups.
 pub(crate) mod directory;
 
-// Starts the actors of groups and families.
+// Starts the actors of groups.
 pub(crate) mod hosting;
 
 // Places, splits, merges and reaches the regions of sharded families.
 pub(crate) mod regions;
 
+// Hosts the groups of a family.
+pub(crate) mod families;
+
 // Named decisions, atomic commits, and their acceptors.
 pub(crate) mod decisions;
+
+// Founds the directory, follows it, and sends this node's commands to it.
+mod directory_upkeep;
 
 // The program's sinks, singletons, participants, sagas and routes.
 pub(crate) mod extensions;
 
-// Lists and changes the members.
-pub(crate) mod membership;
-
-// Saves, restores and recovers a cluster.
-pub(crate) mod backup;
-
-// Compares the replicas of a group, and repairs those that differ.
-pub(crate) mod repair;
-
-// Removes deleted values from the files of all nodes.
-pub(crate) mod erasure;
+// What an operator does to the whole cluster: changes of members, backups, repairs and erasures.
+pub(crate) mod operations;
 
 // Readiness, status and diagnosis.
 pub(crate) mod health;
@@ -82,13 +78,13 @@ use crate::{
     transactions::TransactionServices,
 };
 use access::{request_gate::RequestGate, security::Security};
-use backup::peers::BackupPeers;
 use catalog::Catalog;
+use data_directory::seed::Seed;
 use decisions::acceptor_sets::AcceptorSets;
 use extensions::{routes::RouteRegistry, sagas::SagaRegistry};
 use hosting::{group::Hosting, node_actor::NodeActor};
 use lifecycle::{signals, stop_switch::StopSwitch};
-use seed::Seed;
+use operations::backup::peers::BackupPeers;
 use settings::NodeSettings;
 
 /// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
@@ -111,8 +107,8 @@ pub(crate) struct Shared {
     pub(crate) security: Arc<Security>,
     seed: Option<Arc<Seed>>,
     backup_peers: Arc<BackupPeers>,
-    spool_files: backup::spool_files::SpoolFiles,
-    last_backup: backup::last_backup::LastBackup,
+    spool_files: operations::backup::spool_files::SpoolFiles,
+    last_backup: operations::backup::last_backup::LastBackup,
     /// A random number that changes with each start.
     process_id: u64,
     pub(crate) metrics: Metrics,
@@ -133,9 +129,12 @@ pub(crate) struct Shared {
     acceptors: Arc<AcceptorSets>,
     /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
+    /// `None` in a cluster in memory, whose families are not sharded.
+    regions: Option<Arc<regions::Regions>>,
+    quorums: Arc<hosting::quorums::QuorumReports>,
     questions: Requests,
-    erasures: erasure::Erasures,
-    announced_changes: membership::turns::AnnouncedChanges,
+    erasures: operations::erasure::Erasures,
+    announced_changes: operations::membership::turns::AnnouncedChanges,
     pub(crate) surroundings: Surroundings,
     /// The thread of the node's actors.
     pub(crate) thread: Thread,
@@ -273,8 +272,8 @@ impl Node {
         self.shared.identity.peer_table.close();
         // Routes and plans may own a handle of this node.
         self.shared.routes.clear();
-        if let Some(directory) = &self.shared.directory {
-            directory.regions.drop_plans();
+        if let Some(regions) = &self.shared.regions {
+            regions.drop_plans();
         }
     }
 }

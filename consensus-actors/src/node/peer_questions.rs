@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, decisions::Name, saga::SagaId, transaction::TransactionId};
+use consensus_core::{
+    GroupId, Index, NodeId, decisions::Name, saga::SagaId, sorted::SortedMap,
+    transaction::TransactionId,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{base::runtime, node::Shared};
@@ -18,7 +21,7 @@ pub(crate) enum Question {
     /// Answered with a text of JSON.
     Diagnosis,
     /// A request of a backup, with the number of its attempt. Only for nodes with regions.
-    Copies(u64, super::backup::copies::CopyRequest),
+    Copies(u64, CopyRequest),
     /// Answered with the unfinished transactions of the regions that the peer leads, or with one.
     Transactions(Option<String>),
     /// Answered with a text of JSON, which has the replicas of this group or family.
@@ -45,11 +48,36 @@ pub(crate) enum Question {
     /// Begins a step of an erasure, and is answered with its progress.
     Erase(ErasureStep),
     /// Answered with entries from the peer's spool.
-    Entries(super::backup::entries::Positions),
+    Entries(Positions),
     /// Answered with the marks of these groups, if all are at these indexes.
-    Marks(Vec<(String, consensus_core::Index)>),
+    Marks(Vec<(String, Index)>),
     /// Tells the peer of a stored backup.
-    BackupStored(super::backup::last_backup::Stored),
+    BackupStored(Stored),
+}
+
+/// A request about the copies of one attempt at a backup.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum CopyRequest {
+    /// Copy these regions if they are at these indexes, and keep the copies for this node.
+    Make(NodeId, Vec<(String, Index)>),
+    /// Send the next piece of a copy.
+    Read(String),
+    Drop,
+    /// Copy this region at this index or a later one, which is the number in the answer.
+    MakeBase(NodeId, String, Index),
+}
+
+/// For each group, the index after which entries are wanted.
+pub(crate) type Positions = SortedMap<GroupId, u64>;
+
+/// A backup that a tool has stored.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Stored {
+    /// The time of its cut, since 1970.
+    pub(crate) time_ms: u64,
+    /// When an archiver means to store the next one.
+    pub(crate) interval_ms: Option<u64>,
 }
 
 /// What all nodes must have done before an erasure goes on.
@@ -70,7 +98,7 @@ pub(crate) struct ErasureScope {
     pub(crate) history_age: Option<Duration>,
 }
 
-/// See the [module](super::erasure).
+/// See the [module](super::operations::erasure).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ErasureStage {
     Settle,

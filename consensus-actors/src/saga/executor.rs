@@ -47,7 +47,7 @@
 //!
 //! What a participant remembers of a step is a row of the core's `Barrier`, in one of three places:
 //! * A `Guard` keeps the whole barrier in a replicated state.
-//! * `saga/postgres/` keeps rows in the database that the step changes. It loads the row of a
+//! * `postgres/barrier/` keeps rows in the database that the step changes. It loads the row of a
 //!   request into a barrier, which decides, and writes the new row in the transaction of the
 //!   effect. Two requests for one step wait for each other by the row's lock. A later epoch waits
 //!   for the transactions of the earlier one, because they hold the row of their coordinator with a

@@ -152,7 +152,7 @@ impl Guard {
 }
 
 /// Returns the reply for an earlier answer.
-pub(super) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T> {
+pub(crate) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T> {
     match answer {
         // If there was nothing to undo, the barrier's own answer is empty. It stands for the unit
         // value.

@@ -100,7 +100,7 @@ mod definition;
 mod definition_check;
 mod early_write;
 mod executor;
-mod guard;
+pub(crate) mod guard;
 pub(crate) mod guard_scope;
 mod handle;
 pub(crate) mod hosting;
@@ -113,9 +113,7 @@ mod lock_keys;
 pub mod macro_support;
 mod nested;
 mod notes;
-mod outcome;
-#[cfg(feature = "postgres")]
-pub mod postgres;
+pub(crate) mod outcome;
 mod salts;
 mod step_limits;
 mod store;
@@ -142,3 +140,6 @@ pub use lock_keys::LockKeys;
 pub use outcome::{NeverRejects, PAYLOAD_BYTES_MAX, StepOutcome, Undo};
 pub use testing::{Broken, RUNS_MAX, Report, SagaTest, Trial};
 pub use tree::{Now, Shown, ShownStep, Stands};
+
+#[cfg(feature = "postgres")]
+pub use crate::postgres::barrier as postgres;

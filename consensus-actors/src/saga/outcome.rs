@@ -168,7 +168,7 @@ pub(super) fn of_undo(undo: Undo) -> core::AttemptOutcome {
 }
 
 /// Returns a cause, cut to the maximum size.
-pub(super) fn truncate_cause(cause: &str) -> Bytes {
+pub(crate) fn truncate_cause(cause: &str) -> Bytes {
     let end = cause.floor_char_boundary(CAUSE_BYTES_MAX);
     Bytes::copy_from_slice(cause.get(..end).unwrap_or_default().as_bytes())
 }

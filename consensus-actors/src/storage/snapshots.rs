@@ -213,7 +213,7 @@ impl SnapshotDir {
 }
 
 /// Reads a whole snapshot and checks its checksums.
-pub(super) fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
+pub(crate) fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
     let mut reader = Reader::new(disk, manifest.clone());
     io::copy(&mut reader.by_ref().take(manifest.length), &mut io::sink()).map(drop)
 }

@@ -24,12 +24,13 @@ use consensus_core::{
 use serde_json::{Value, json};
 
 use crate::{
-    group::hosted::HostedType,
-    storage::{
-        group_files::snapshot_directory,
-        journal::FileDisk,
-        rows::{Budget, Commit, DirectoryId, Loaded, Owner, Prefetcher, ReplicaFile, Rewritten},
+    group::{
+        hosted::HostedType,
+        replica::disk::file::{
+            Budget, Commit, DirectoryId, Loaded, Owner, Prefetcher, ReplicaFile, Rewritten,
+        },
     },
+    storage::{group_files::snapshot_directory, journal::FileDisk},
     surroundings::{DiskPath, Limits},
 };
 

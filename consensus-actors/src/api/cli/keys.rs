@@ -16,7 +16,7 @@ use crate::{
         evidence::EvidenceFile,
         files::{PUBLIC_FILE, generate_keys, read_keyrings},
     },
-    node::seed::Seed,
+    node::data_directory::seed::Seed,
     surroundings::Surroundings,
 };
 

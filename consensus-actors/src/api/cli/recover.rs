@@ -16,8 +16,11 @@ use crate::{
     base::error::{Code, Error, Result},
     net::keys::Keys,
     node::{
-        backup::recover::{self, GroupCopy, Recovery, Survivor},
-        seed::check_empty,
+        data_directory::seed::check_empty,
+        operations::backup::{
+            recover,
+            recover::{GroupCopy, Recovery, Survivor},
+        },
     },
     surroundings::Surroundings,
 };

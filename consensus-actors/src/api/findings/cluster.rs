@@ -15,12 +15,14 @@ use crate::{
     },
     base::error::ACCEPTORS_LOST,
     config::sharding::{family_of, family_or_own_name},
-    group::status::HANGS,
+    group::{
+        replica::disk::file::{AWAITS_PEER, FILE_DELETED, RowError},
+        status::HANGS,
+    },
     net::{
         tls::{PUBLIC_WARN_DAYS, WARN_DAYS},
         transport::SAME_FOUNDERS,
     },
-    storage::rows::{AWAITS_PEER, FILE_DELETED, RowError},
 };
 
 /// The limits beyond which there is a finding. `ops/alerts.yml` has the same ones.
@@ -868,7 +870,7 @@ fn check_services(status: &NodeStatus, out: &mut Findings) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::rows::LoadError;
+    use crate::group::replica::disk::file::LoadError;
 
     // Goal: the advice for a stopped replica follows the errors that replicas really report.
     #[test]

@@ -23,8 +23,8 @@ use crate::{
     },
     group::write_pause::PAUSE_DEFAULT,
     node::{
-        backup::{follow, last_backup, save},
-        seed::format::{Part, Writer},
+        data_directory::seed::format::{Part, Writer},
+        operations::backup::{follow, last_backup, save},
     },
 };
 

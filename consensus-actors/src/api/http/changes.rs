@@ -13,7 +13,7 @@ use crate::{
     group::hosted::Group,
     node::{
         Shared,
-        membership::{
+        operations::membership::{
             approvals, changes, list,
             new_node::await_address,
             request::{MemberRole, MembershipRequest},

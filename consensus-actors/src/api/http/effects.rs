@@ -19,7 +19,7 @@ use crate::{
     },
     config::sharding::root_id,
     group::{calls::call::Call, delivery::item_id, hosted::Group},
-    node::backup::resume,
+    node::operations::backup::resume,
 };
 
 /// A table, and the command that changes one of its items.

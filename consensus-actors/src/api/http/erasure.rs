@@ -6,7 +6,7 @@ use serde::Deserialize;
 use super::{Request, read_parameters};
 use crate::{
     base::{duration::IntoDuration, error::Result},
-    node::erasure::{self, ErasureScope},
+    node::operations::{erasure, erasure::ErasureScope},
 };
 
 #[derive(Deserialize)]

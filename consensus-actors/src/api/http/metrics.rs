@@ -15,9 +15,9 @@ use crate::{
     group::hosted::Group,
     node::{
         Shared,
-        backup::last_backup,
-        directory::upkeep::lost_acceptors,
+        directory::requests::lost_acceptors,
         health::{readiness::unready_reason, status::describe_storage},
+        operations::backup::last_backup,
         regions::summary::describe_regions,
     },
     saga::hosting::sagas_of,

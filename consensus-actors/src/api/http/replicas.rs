@@ -14,7 +14,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     group::hosted::Group,
-    node::{self, Shared, regions::splitting::region_of},
+    node::{Shared, operations::repair, regions::splitting::region_of},
 };
 
 /// How many keys an answer lists by default, and at most.
@@ -45,7 +45,7 @@ pub(super) async fn compare(request: Request) -> Result<HttpResponse> {
     }
     let mut results = Vec::new();
     for group in chosen_groups(&node, &name, key.as_deref()).await? {
-        let compared = node::repair::compare(&node, &group, key.as_deref(), room).await;
+        let compared = repair::compare(&node, &group, key.as_deref(), room).await;
         room -= compared.as_ref().map_or(0, |compared| compared.keys.len());
         results.push((group.name.clone(), compared));
     }
@@ -57,7 +57,7 @@ pub(super) async fn repair(request: Request) -> Result<HttpResponse> {
     let Repair { from, key } = read_parameters(&http, "?from=2, with the node that is right")?;
     let mut results = Vec::new();
     for group in chosen_groups(&node, &name, key.as_deref()).await? {
-        let repaired = node::repair::repair(&node, &group, from, key.as_deref()).await;
+        let repaired = repair::repair(&node, &group, from, key.as_deref()).await;
         results.push((group.name.clone(), repaired));
     }
     let has_replaced =
@@ -75,7 +75,7 @@ async fn chosen_groups(node: &Shared, name: &str, key: Option<&str>) -> Result<V
     }
     let groups = groups(node, name)?;
     if node.catalog.is_family(name) {
-        node::repair::check_whole_family(&groups).await?;
+        repair::check_whole_family(&groups).await?;
     }
     Ok(groups)
 }

@@ -12,7 +12,7 @@ use crate::{
     base::error::Result,
     node::{
         health::{diagnosis, overview, readiness::unready_reason, status::describe_node},
-        membership::list::describe_members,
+        operations::membership::list::describe_members,
     },
     saga::hosting::sagas_of,
 };

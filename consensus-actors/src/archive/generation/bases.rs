@@ -11,7 +11,7 @@ use crate::{
         points::Track,
     },
     base::error::Result,
-    node::backup::follow::{BaseOrigin, Wanted},
+    node::operations::backup::follow::{BaseOrigin, Wanted},
 };
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);

@@ -21,13 +21,13 @@ use crate::{
         timestamp::format_time,
     },
     node::{
-        backup::{
+        data_directory::seed::format::Part,
+        operations::backup::{
             copies::Mark,
             follow::{CutSearch, Wanted},
-            last_backup::Stored,
             save::hash_of_decision,
         },
-        seed::format::Part,
+        peer_questions::Stored,
     },
 };
 

@@ -10,11 +10,12 @@ use crate::{
     base::error::{Code, Error},
     group::spool::Entries,
     node::{
-        backup::{
-            entries::{Positions, Process, take_wanted},
+        data_directory::seed::format::Part,
+        operations::backup::{
+            entries::{Process, take_wanted},
             follow::{Survey, Wanted},
         },
-        seed::format::Part,
+        peer_questions::Positions,
     },
 };
 

@@ -25,8 +25,8 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     node::{
-        backup::follow::{Request, Wanted},
-        seed::format::Part,
+        data_directory::seed::format::Part,
+        operations::backup::follow::{Request, Wanted},
     },
 };
 

@@ -27,7 +27,7 @@ use super::{
     byzantine::{SignedReplies, report_evidence},
     change_notices::ChangeNotices,
     deliveries::{Failures, describe_full_outbox},
-    on_disk::OnDisk,
+    disk::OnDisk,
     slice::{LEADER_COMMANDS_MIN, Slice},
     snapshots::Snapshots,
 };

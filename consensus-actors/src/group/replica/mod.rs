@@ -8,10 +8,10 @@ mod byzantine;
 mod change_notices;
 mod context;
 mod deliveries;
+pub(crate) mod disk;
 mod host;
 mod inbox;
 mod new_calls;
-mod on_disk;
 mod slice;
 mod snapshots;
 pub(crate) mod spare;
@@ -39,7 +39,6 @@ pub(crate) use self::{
     context::{ByzantineContext, ProtocolHandle, ReplicaContext, spawn_task},
     host::ReplicaHost,
     inbox::Inbox,
-    on_disk::DiskResources,
     snapshots::StateCopy,
 };
 use super::region::RegionReplica;
@@ -47,6 +46,7 @@ use crate::{
     base::runtime, group::calls::pending_call::PendingCall,
     net::transport::external_client::ExternalClient, surroundings::Thread,
 };
+pub(crate) use disk::DiskResources;
 
 /// The actor that holds a group's state on this node.
 ///
@@ -97,7 +97,7 @@ impl ReplicaHost {
     pub(crate) fn launch(self: Box<Self>, thread: Option<&Thread>) -> io::Result<ReplicaHandle> {
         if let Some(disk) = &self.context.disk {
             let node_thread = disk.node_thread.clone();
-            return on_disk::launch(self, thread, node_thread);
+            return disk::launch(self, thread, node_thread);
         }
         Ok((self.context.kind.launch)(BoxedHost(Mutex::new(self)), thread))
     }

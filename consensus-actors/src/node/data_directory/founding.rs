@@ -9,11 +9,11 @@ use std::io;
 use super::{
     IDENTITY,
     missing_journal::{LOST_AND_FOUND, is_empty_directory},
+    seed,
 };
 use crate::{
     base::error::{Code, Error, Result},
     config::Settings,
-    node::seed,
     storage::durable_file::replace_file,
     surroundings::DiskPath,
 };

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     base::error::{Code, Error, Result},
     config::Settings,
+    group::replica::disk::file::{DirectoryId, Owner},
     net::transport::{Peer, Restore},
-    storage::rows::{DirectoryId, Owner},
     surroundings::DiskPath,
 };
 

@@ -15,6 +15,7 @@ pub(crate) mod peer_disk_file;
 pub(crate) mod read_only_disk;
 pub(crate) mod region_file;
 pub(crate) mod running_mark;
+pub(crate) mod seed;
 
 use std::{
     io,
@@ -30,7 +31,6 @@ use crate::{
     },
     config::Settings,
     net::transport::{Peer, Restore, SeedStore, Store},
-    node::seed::Seed,
     storage::durable_file::{keep_reserve_for, replace_vital_json},
     surroundings::{
         DiskPath, Surroundings,
@@ -39,6 +39,7 @@ use crate::{
     },
 };
 use identity_file::{IdentityFile, JournalState, SavedPeer, StoredSettings};
+use seed::Seed;
 
 const IDENTITY: &str = "identity.json";
 

@@ -13,15 +13,14 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::identity_file::IdentityFile;
+use super::{identity_file::IdentityFile, seed::Seed};
 use crate::{
     base::error::{Code, Error, Result},
     config::sharding::is_split_off,
-    node::seed::Seed,
+    group::replica::disk::file::remove_own_files,
     storage::{
         durable_file::{keep_reserve_for, replace_vital_json},
         group_files,
-        rows::remove_own_files,
     },
     surroundings::DiskPath,
 };

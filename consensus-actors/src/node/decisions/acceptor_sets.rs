@@ -26,9 +26,9 @@ use crate::{
     group::role_slot::{InputSink, RoleSlot},
     node::{
         Shared,
-        directory::{LocalDirectory, members::known_members, upkeep::confirm_lost_acceptors},
+        data_directory::seed::Seed,
+        directory::{LocalDirectory, members::known_members, requests::confirm_lost_acceptors},
         hosting::node_actor::{NodeActor, on_actor},
-        seed::Seed,
     },
     transactions::CommitProtocol,
 };
@@ -129,27 +129,33 @@ impl AcceptorSets {
 impl NodeActor {
     /// Starts a founder's roles in the first set, unless it is sealed. Other sets wait for the
     /// directory.
-    pub(in crate::node) fn start_first_acceptors(&mut self) -> Result {
+    pub(in crate::node) fn start_first_acceptors(&mut self, shared: &Arc<AcceptorSets>) -> Result {
         self.peer_table
             .record_protocol(protocol_id(), self.settings.get(&DECISIONS_PROTOCOL).name());
         let first_open =
             self.directory.as_ref().map_or(0, |directory| directory.store.read().first_open_set);
-        lock(&self.acceptors.sets).first_open = first_open;
+        lock(&shared.sets).first_open = first_open;
         self.check_decision_protocol(first_open)?;
         self.check_decision_protocol(first_open.saturating_sub(1))?;
         let founders: Members = self.founders.keys().copied().collect();
         if first_open == 0 && founders.is_voter(self.settings.id) {
-            let roles = self.start_roles(0, &founders, false)?;
-            lock(&self.acceptors.sets).roles.push(roles);
+            let roles = self.start_roles(shared, 0, &founders, false)?;
+            lock(&shared.sets).roles.push(roles);
             self.transactions.set_paxos_commit_home(Some(CommitProtocol::PaxosCommit.home()));
         }
         Ok(())
     }
 
     /// `members` is empty if the set has ended or is unknown.
-    fn start_roles(&mut self, set: u64, members: &Members, is_sealed: bool) -> Result<Roles> {
+    fn start_roles(
+        &mut self,
+        shared: &Arc<AcceptorSets>,
+        set: u64,
+        members: &Members,
+        is_sealed: bool,
+    ) -> Result<Roles> {
         let node = self.settings.id;
-        let decisions = members.is_voter(node).then(|| self.start_decisions(set, members));
+        let decisions = members.is_voter(node).then(|| self.start_decisions(shared, set, members));
         let decisions = decisions.transpose()?;
         // Sealed roles do not use their acceptors, but a configuration needs one.
         let members = if is_sealed { [node].into_iter().collect() } else { members.clone() };
@@ -162,9 +168,8 @@ impl NodeActor {
     }
 
     /// Brings the roles into line with the directory. The seals must be durable already.
-    fn update_acceptors(&mut self, state: Arc<Directory>) -> Result {
+    fn update_acceptors(&mut self, shared: &Arc<AcceptorSets>, state: Arc<Directory>) -> Result {
         let wanted = state.acceptors();
-        let shared = Arc::clone(&self.acceptors);
         let mut sets = lock(&shared.sets);
         let before = sets.state.replace(Arc::clone(&state));
         let ended_before = before.map_or(0, |directory| directory.acceptors().number());
@@ -179,7 +184,7 @@ impl NodeActor {
         for set in sets.roles.len() as u64..=present {
             let members = if set == present { wanted.members() } else { &unknown };
             if set < first_open || !members.is_empty() {
-                let roles = self.start_roles(set, members, set < first_open)?;
+                let roles = self.start_roles(shared, set, members, set < first_open)?;
                 sets.roles.push(roles);
             }
         }
@@ -246,7 +251,8 @@ pub(in crate::node) async fn follow_acceptors(
         })?;
     }
     let state = Arc::clone(state);
-    on_actor(node, move |actor| actor.update_acceptors(state)).await
+    let acceptors = Arc::clone(&node.acceptors);
+    on_actor(node, move |actor| actor.update_acceptors(&acceptors, state)).await
 }
 
 /// Returns the votes of this node in a set that it has sealed.

@@ -30,7 +30,7 @@ use crate::{
     },
     node::{
         Node, Shared,
-        directory::upkeep::confirm_lost_acceptors,
+        directory::requests::confirm_lost_acceptors,
         hosting::node_actor::NodeActor,
         peer_questions::{Question, answering_peers},
     },
@@ -304,19 +304,21 @@ impl NodeActor {
     /// Starts this node's roles for decisions in a set of acceptors.
     pub(super) fn start_decisions(
         &mut self,
+        sets: &Arc<AcceptorSets>,
         set: u64,
         acceptors: &Members,
     ) -> Result<Arc<DecisionWaiters>> {
         match self.settings.get(&DECISIONS_PROTOCOL) {
-            DecisionProtocol::Paxos => self.start_decisions_by::<paxos::Role>(set, acceptors),
+            DecisionProtocol::Paxos => self.start_decisions_by::<paxos::Role>(sets, set, acceptors),
             DecisionProtocol::FastPaxos => {
-                self.start_decisions_by::<fast_paxos::Role>(set, acceptors)
+                self.start_decisions_by::<fast_paxos::Role>(sets, set, acceptors)
             }
         }
     }
 
     fn start_decisions_by<R: DecisionRole>(
         &mut self,
+        sets: &Arc<AcceptorSets>,
         set: u64,
         acceptors: &Members,
     ) -> Result<Arc<DecisionWaiters>> {
@@ -328,10 +330,10 @@ impl NodeActor {
         let (process, durable) = self.recover::<Decisions<R>>(config, "decisions", group)?;
         let slot = Arc::new(RoleSlot::empty());
         let waiters = Arc::new(DecisionWaiters::new(&slot, group));
-        self.acceptors.add_names(process.names().map(|(name, _)| Arc::clone(name)));
+        sets.add_names(process.names().map(|(name, _)| Arc::clone(name)));
         let results = DecisionResults {
             waiters: Arc::clone(&waiters),
-            sets: Arc::clone(&self.acceptors),
+            sets: Arc::clone(sets),
             sizes: Default::default(),
         };
         let roles = self.start_standalone(group, process, durable, &slot, Box::new(results));

@@ -1,13 +1,13 @@
 //! This node's part of the [directory](consensus_core::directory).
 //!
 //! A group that is new to this node is hosted at once, but its roles start only when its origin is
-//! known: from a peer that runs the group, or from the directory. `upkeep.rs` asks for origins, and
-//! sends this node's commands.
+//! known: from a peer that runs the group, or from the directory. `directory_upkeep` asks for origins,
+//! and sends this node's commands.
 //!
 //! The directory trusts all nodes. So a group under PBFT takes its members from its keys instead.
 
 pub(crate) mod members;
-pub(crate) mod upkeep;
+pub(crate) mod requests;
 mod waiting;
 
 use std::{
@@ -22,23 +22,19 @@ use consensus_core::{
     sorted::SortedMap,
 };
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::{Notify, broadcast, oneshot},
     time::Instant,
 };
-pub(super) use upkeep::run;
 use waiting::WaitingGroup;
 
+use super::data_directory::seed::Seed;
 use crate::{
-    base::{error::Result, sync::lock},
+    base::sync::lock,
     config::{Settings, constants::directory_id},
     group::hosted::{Group, Log},
     net::transport::Identity,
-    node::{
-        Shared, data_directory::IdentityStore, hosting::quorums::QuorumReports, regions::Regions,
-        seed::Seed,
-    },
+    node::{Shared, data_directory::IdentityStore},
     replicated::{Replicated, client::Client},
-    surroundings::Surroundings,
 };
 use members::first_membership;
 
@@ -55,20 +51,20 @@ pub(crate) struct LocalDirectory {
     pub(super) store: IdentityStore,
     /// A time at which this process held the data directory, so that all earlier ones had ended.
     pub(super) opened_at: Instant,
-    pub(crate) regions: Regions,
-    pub(super) quorums: QuorumReports,
     /// Empty on a node that has joined.
     pub(super) founders: Membership,
     /// Whether the node has started without the data of any group.
     pub(super) is_new: bool,
-    origins: Mutex<SortedMap<GroupId, Origin>>,
-    waiting: Mutex<SortedMap<GroupId, WaitingGroup>>,
+    pub(super) origins: Mutex<SortedMap<GroupId, Origin>>,
+    pub(super) waiting: Mutex<SortedMap<GroupId, WaitingGroup>>,
     pub(super) log: OnceLock<Log>,
     /// The state of the local replica, once that has caught up.
-    state: Mutex<Option<Arc<Directory>>>,
+    pub(super) state: Mutex<Option<Arc<Directory>>>,
     /// The newest state that this node has, with its index. It may be the copy of a peer's.
     newest: Mutex<Option<(u64, Arc<Directory>)>>,
-    has_work: Notify,
+    pub(super) has_work: Notify,
+    /// Announces each state that is offered.
+    pub(super) changes: broadcast::Sender<()>,
 }
 
 impl LocalDirectory {
@@ -78,11 +74,9 @@ impl LocalDirectory {
     pub(super) fn open(
         identity: &Identity,
         store: IdentityStore,
-        settings: &Settings,
-        surroundings: &Surroundings,
         recovered: &Recovered,
         seed: Option<&Seed>,
-    ) -> Result<Arc<Self>> {
+    ) -> Arc<Self> {
         let seeded = seed.into_iter().flat_map(Seed::unsharded_groups);
         let with_data = Vec::from_iter(recovered.records.keys().copied().chain(seeded));
         let file = store.read();
@@ -96,11 +90,9 @@ impl LocalDirectory {
         for (group, members) in file.first_members {
             origins.insert(group, Origin::Members(members));
         }
-        Ok(Arc::new(Self {
+        Arc::new(Self {
             identity: identity.clone(),
-            regions: Regions::open(settings, surroundings, seed)?,
             store,
-            quorums: QuorumReports::default(),
             opened_at: Instant::now(),
             founders: first_membership(&file.founders),
             is_new,
@@ -110,7 +102,8 @@ impl LocalDirectory {
             state: Mutex::default(),
             newest: Mutex::default(),
             has_work: Notify::new(),
-        }))
+            changes: broadcast::Sender::new(1),
+        })
     }
 
     /// Returns the state, once this node's replica has caught up.
@@ -135,7 +128,7 @@ impl LocalDirectory {
         if newest.as_ref().is_none_or(|(known, _)| *known <= index) {
             *newest = Some((index, state));
         }
-        self.regions.wake();
+        self.changes.send(()).ok();
     }
 
     /// Returns the length of the longest command that the directory takes.
@@ -157,7 +150,7 @@ impl LocalDirectory {
     }
 
     /// Returns whether this node may still start a new group with the founders.
-    fn may_use_founders(&self) -> bool {
+    pub(super) fn may_use_founders(&self) -> bool {
         let peers = self.identity.peer_table.peers();
         let is_unchanged =
             peers.iter().all(|(id, peer)| self.founders.is_member(*id) && !peer.removed);

@@ -9,13 +9,13 @@ use tokio::sync::oneshot;
 
 use crate::{
     config::{Settings, table::PROTOCOL},
-    node::hosting::group_config::check_members,
+    node::group_config::check_members,
 };
 
-pub(super) struct WaitingGroup {
+pub(in crate::node) struct WaitingGroup {
     name: String,
     settings: Settings,
-    pub(super) start: oneshot::Sender<Membership>,
+    pub(in crate::node) start: oneshot::Sender<Membership>,
     /// Why the group could not begin at the last attempt.
     pub(super) obstacle: Option<String>,
 }
@@ -25,14 +25,14 @@ impl WaitingGroup {
         Self { name: name.to_owned(), settings: settings.clone(), start, obstacle: None }
     }
 
-    pub(super) fn has_witnesses(&self) -> bool {
+    pub(in crate::node) fn has_witnesses(&self) -> bool {
         self.settings.group(&self.name).get(&PROTOCOL).has(Capability::Witnesses)
     }
 
     /// Returns whether the group's settings allow each of the cluster's `members` to start it, and
     /// otherwise keeps the reason for the operator's diagnosis. This is checked before the
     /// directory is asked to make them the first members, since that cannot be undone.
-    pub(super) fn can_start_everywhere(&mut self, members: &Membership) -> bool {
+    pub(in crate::node) fn can_start_everywhere(&mut self, members: &Membership) -> bool {
         // If the protocol has no witnesses, the cluster's witnesses must store the group's data.
         let first = if self.has_witnesses() { members.clone() } else { without_witnesses(members) };
         let check = |member| check_members(&self.settings, &self.name, member, &first);

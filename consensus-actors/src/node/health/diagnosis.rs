@@ -20,7 +20,7 @@ use crate::{
     node::{
         Shared,
         directory::{is_pending, why_group_cannot_begin},
-        membership::{list::describe_members, margin::Quorum, new_node::unfit_to_join},
+        operations::membership::{list::describe_members, margin::Quorum, new_node::unfit_to_join},
         peer_questions::{Question, ask_peers},
         regions::summary::describe_regions,
         settings::PROGRAM_RELEASE,

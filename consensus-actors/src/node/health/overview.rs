@@ -20,7 +20,7 @@ use crate::{
     },
     node::{
         Shared,
-        backup::last_backup,
+        operations::backup::last_backup,
         peer_questions::{Question, ask_peers},
         settings::PROGRAM_RELEASE,
     },

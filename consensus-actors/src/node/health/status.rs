@@ -17,7 +17,7 @@ use crate::{
     group::{hosted::Group, status::ByzantineStatus},
     net::transport::external_client::CLIENTS_MAX,
     node::{
-        Shared, backup::last_backup, directory::upkeep::lost_acceptors,
+        Shared, directory::requests::lost_acceptors, operations::backup::last_backup,
         regions::summary::describe_regions,
     },
     storage::journal::DiskHealth,

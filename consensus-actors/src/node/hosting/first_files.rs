@@ -5,19 +5,16 @@ use std::io;
 
 use consensus_core::{GroupId, replica::AnyReplica, snapshot::Cut};
 
-use super::{group_config, node_actor::NodeActor, start_group::NewGroup};
+use super::{node_actor::NodeActor, start_group::NewGroup};
 use crate::{
     base::error::{Code, Error, Result},
     config::{
         choices::Storage,
         table::{PROTOCOL, STORAGE},
     },
-    node::seed::first_state::first_state,
-    storage::{
-        group_files,
-        journal::FileDisk,
-        rows::{LoadError, Owner, ReplicaFile, RowError, SeedPart},
-    },
+    group::replica::disk::file::{LoadError, Owner, ReplicaFile, RowError, SeedPart},
+    node::{data_directory::seed::first_state::first_state, group_config},
+    storage::{group_files, journal::FileDisk},
     surroundings::DiskPath,
 };
 

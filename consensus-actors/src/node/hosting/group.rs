@@ -25,7 +25,8 @@ use crate::{
         hosted::{Group, HostedType},
         region::ShardedFamily,
     },
-    node::{SharedHandle, regions::hosting::add_region},
+    net::transport::PeerAuth,
+    node::{Shared, SharedHandle},
     replicated::{Replicated, client::Client},
     surroundings::Thread,
 };
@@ -46,17 +47,24 @@ pub(crate) struct HostingPlan {
     layers: Result<Layers>,
     /// The thread that the state runs on, if it is set in code.
     thread: Option<Thread>,
-    pub(in crate::node) family: Option<Arc<ShardedFamily>>,
+}
+
+/// A group whose actors run, but which callers cannot find yet.
+pub(in crate::node) struct StartedGroup {
+    pub(in crate::node) group: Arc<Group>,
+    /// The thread for the roles of a region.
+    pub(in crate::node) thread: Option<Thread>,
+    /// Set if the node's keys had not been approved when the group started.
+    unchecked_auth: Option<Arc<PeerAuth>>,
+    /// Tells the catalog that the program is in the middle of hosting a group.
+    _hosting: Arc<()>,
 }
 
 impl<S: Replicated> Hosting<S> {
     pub(in crate::node) fn new(shared: SharedHandle, name: String) -> Self {
         let kind = HostedType::of::<S>();
         let layers = Ok(Layers::default());
-        Self {
-            plan: HostingPlan { shared, name, kind, layers, thread: None, family: None },
-            state: PhantomData,
-        }
+        Self { plan: HostingPlan { shared, name, kind, layers, thread: None }, state: PhantomData }
     }
 
     /// Sets the deadline of calls that have none of their own. Overrides flags, environment and
@@ -162,61 +170,73 @@ impl HostingPlan {
     /// The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn host(self) -> Pin<Box<dyn Future<Output = Result<Arc<Group>>> + Send>> {
-        Box::pin(async move {
-            let layers = self.all_layers();
-            let Self { shared, name, kind, thread, family, .. } = self;
-            if name.is_empty()
-                || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-            {
-                let message = format!(
-                    "{name:?} is not a valid name for a group; use letters, digits, '-', '_' and \
+        let node = self.shared.clone();
+        Box::pin(async move { Ok(self.start(None).await?.publish(&node)) })
+    }
+
+    /// Starts the group's actors. With a `family`, the group is a region of it.
+    pub(in crate::node) async fn start(
+        self,
+        family: Option<Arc<ShardedFamily>>,
+    ) -> Result<StartedGroup> {
+        let layers = self.all_layers();
+        let Self { shared, name, kind, thread, .. } = self;
+        if name.is_empty()
+            || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+        {
+            let message = format!(
+                "{name:?} is not a valid name for a group; use letters, digits, '-', '_' and \
                      '.', since the name is part of URLs"
-                );
-                return Err(Error::new(Code::Config, message));
-            }
-            let layers = layers?;
-            shared.catalog.stop_if_wanted(&name, kind).await;
-            if let Some(overflow) = kind.overflow {
-                super::overflow_checks::check(&name, overflow)?;
-            }
-            let _hosting = shared.catalog.begin_hosting();
-            changed_settings::adopt(&shared, &name, &layers).await?;
-            let host = Host {
-                new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
-                layers: layers.clone(),
-            };
-            let unchecked_auth =
-                shared.identity.auth.clone().filter(|auth| auth.has_unchecked_keys());
-            let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
-            let Started { protocol, log, eventual, thread } =
-                shared.actor.send(host).await.map_err(|_| stopped())??;
-            shared.settings.configure(&name, layers)?;
-            let (eventual, seeded) = eventual.unzip();
-            if let Some(seeded) = seeded {
-                seeded.await.ok();
-            }
-            let group = Arc::new(Group {
-                router: family
-                    .as_ref()
-                    .and_then(|_| shared.groups.router(crate::config::sharding::root_id(&name))),
-                name,
-                kind,
-                protocol,
-                log,
-                eventual,
-                identity: shared.identity.clone(),
-                family,
-            });
-            add_region(&shared, &group, thread).await?;
-            shared.groups.publish(Arc::clone(&group));
-            // An approval of the keys reaches only the groups that were published by then.
-            if let Some(auth) = unchecked_auth
-                && group.protocol.is_byzantine()
-                && !auth.has_unchecked_keys()
-            {
-                group.log.protocol.set_keys(auth.keys().history);
-            }
-            Ok(group)
-        })
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        let layers = layers?;
+        shared.catalog.stop_if_wanted(&name, kind).await;
+        if let Some(overflow) = kind.overflow {
+            super::overflow_checks::check(&name, overflow)?;
+        }
+        let hosting = shared.catalog.begin_hosting();
+        changed_settings::adopt(&shared, &name, &layers).await?;
+        let host = Host {
+            new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
+            layers: layers.clone(),
+        };
+        let unchecked_auth = shared.identity.auth.clone().filter(|auth| auth.has_unchecked_keys());
+        let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
+        let Started { protocol, log, eventual, thread } =
+            shared.actor.send(host).await.map_err(|_| stopped())??;
+        shared.settings.configure(&name, layers)?;
+        let (eventual, seeded) = eventual.unzip();
+        if let Some(seeded) = seeded {
+            seeded.await.ok();
+        }
+        let group = Arc::new(Group {
+            router: family
+                .as_ref()
+                .and_then(|_| shared.groups.router(crate::config::sharding::root_id(&name))),
+            name,
+            kind,
+            protocol,
+            log,
+            eventual,
+            identity: shared.identity.clone(),
+            family,
+        });
+        Ok(StartedGroup { group, thread, unchecked_auth, _hosting: hosting })
+    }
+}
+
+impl StartedGroup {
+    /// Lets callers find the group.
+    pub(in crate::node) fn publish(self, node: &Shared) -> Arc<Group> {
+        node.groups.publish(Arc::clone(&self.group));
+        // An approval of the keys reaches only the groups that were published by then.
+        if let Some(auth) = self.unchecked_auth
+            && self.group.protocol.is_byzantine()
+            && !auth.has_unchecked_keys()
+        {
+            self.group.log.protocol.set_keys(auth.keys().history);
+        }
+        self.group
     }
 }

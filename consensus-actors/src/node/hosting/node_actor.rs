@@ -3,14 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use actix::{Actor, Addr, Context, Handler, Message};
-use consensus_core::internal::{Builds, Entropy};
 use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId,
-    internal::withhold_approval, journal::Recovered, pbft::ByzantineConfig,
+    internal::{Builds, Entropy, withhold_approval},
+    journal::Recovered,
+    pbft::ByzantineConfig,
 };
 use tokio::sync::oneshot;
 
-use super::{group_config, start_group::NewGroup};
+use super::{quorums::QuorumReports, start_group::NewGroup};
 use crate::{
     base::{
         abort::AbortOnPanic,
@@ -37,9 +38,9 @@ use crate::{
     },
     node::{
         Shared,
-        decisions::acceptor_sets::AcceptorSets,
+        data_directory::seed::Seed,
         directory::{LocalDirectory, members::first_membership},
-        seed::Seed,
+        group_config,
     },
     storage::{journal::Records, snapshots::Archive},
     surroundings::{DiskPath, Surroundings, Thread, Workers},
@@ -75,7 +76,7 @@ pub(crate) struct NodeActor {
     pub(in crate::node) reports: Reports,
     pub(in crate::node) threads: GroupThreads,
     pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) acceptors: Arc<AcceptorSets>,
+    pub(in crate::node) quorums: Arc<QuorumReports>,
     pub(in crate::node) directory: Option<Arc<LocalDirectory>>,
     /// The groups of which the node had records when it started.
     pub(in crate::node) earlier_groups: Vec<GroupId>,
@@ -103,13 +104,6 @@ pub(in crate::node) struct Started {
 
 impl Message for Host {
     type Result = Result<Started>;
-}
-
-/// Ends the groups' actors.
-pub(in crate::node) struct Shutdown;
-
-impl Message for Shutdown {
-    type Result = ();
 }
 
 /// Work that starts or ends actors of the framework itself.
@@ -173,19 +167,6 @@ impl Handler<Host> for NodeActor {
             return self.start_eventual(machine, config, new);
         }
         Ok(Started { protocol, log: self.start_log(config, new)?, eventual: None, thread: None })
-    }
-}
-
-impl Handler<Shutdown> for NodeActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Shutdown, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("node");
-        self.groups.stop_all();
-        self.acceptors.close();
-        for roles in &self.commit_roles {
-            roles.close();
-        }
     }
 }
 

@@ -78,7 +78,7 @@ impl NodeActor {
         new: &NewGroup,
     ) -> Result<Option<Subscription>> {
         let Some(directory) = &self.directory else { return Ok(None) };
-        let family = new.region.as_ref().and_then(|(region, _)| region.group.family.clone());
+        let family = new.region.as_ref().and_then(|(region, _)| region.group().family.clone());
         if family.as_ref().is_some_and(|family| family.is_placed())
             || new.region.as_ref().is_some_and(|(_, replica)| replica.generation > 0)
             || KnownBug::OwnQuorumsUsed.is_back()
@@ -116,12 +116,11 @@ impl NodeActor {
         proposer: Arc<RoleSlot<MultiPaxos>>,
         status: &Arc<GroupStatus>,
     ) {
-        let Some(directory) = &self.directory else { return };
         let status = Arc::clone(status);
         let proposer = proposer.into();
         let subscriber = Subscriber { rule: Some(rule), family, proposer, status, receipt: None };
-        lock(&directory.quorums.groups).insert(name, subscriber);
-        directory.quorums.has_groups.notify_one();
+        lock(&self.quorums.groups).insert(name, subscriber);
+        self.quorums.has_groups.notify_one();
     }
 }
 
@@ -138,7 +137,7 @@ pub(in crate::node) fn own_reports(node: &Shared, groups: Vec<String>) -> Vec<(S
 
 /// Collects the missing reports until the node ends.
 pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let reports = &directory.quorums;
+    let reports = &node.quorums;
     reports.has_groups.notified().await;
     let settings = node.settings.current();
     let pause = settings.get(&HEARTBEAT);

@@ -10,7 +10,7 @@ use consensus_core::{
     snapshot::Cut, transaction::Action,
 };
 
-use super::{node_actor::NodeActor, protocol_filter::ProtocolFilter};
+use super::{node_actor::NodeActor, protocol_filter::ProtocolFilter, start_region::RegionHost};
 use crate::{
     base::error::{Code, Error, Result},
     config::{
@@ -32,7 +32,7 @@ use crate::{
         registry::Running,
         replica::{
             ByzantineContext, Inbox, ProtocolHandle, ReplicaContext, ReplicaHandle, ReplicaHost,
-            spawn_task,
+            disk::file::SeedPart, spawn_task,
         },
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
@@ -42,8 +42,8 @@ use crate::{
         wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
     net::transport::{Arena, GroupReceiver},
-    node::{regions::HostedRegion, seed::Seed},
-    storage::{rows::SeedPart, snapshots::Open},
+    node::data_directory::seed::Seed,
+    storage::snapshots::Open,
     surroundings::Thread,
     transactions::carry_out,
 };
@@ -60,7 +60,7 @@ pub(in crate::node) struct NewGroup {
     pub(in crate::node) thread: Option<Thread>,
     pub(in crate::node) family: Option<Arc<ShardedFamily>>,
     /// Set if the group is a hosted region, which now gets this replica.
-    pub(in crate::node) region: Option<(Arc<HostedRegion>, ReplicaId)>,
+    pub(in crate::node) region: Option<(Arc<dyn RegionHost>, ReplicaId)>,
 }
 
 impl NewGroup {
@@ -96,7 +96,7 @@ pub(super) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display)
 }
 
 /// Returns the error for a group whose data does not belong to its protocol.
-pub(super) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
+pub(in crate::node) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
     let message = format!(
         "the data of group {name:?} was written by another protocol than {}; set `protocol` to its \
          previous value, since a group with data keeps its protocol, or host the state under \
@@ -504,7 +504,7 @@ impl NodeActor {
                     self.prepare_files(&new, cut.as_ref())?.unwrap_or_else(|| state.replica(group));
                 let replica =
                     hosted.attach(*id, Arc::clone(&slot) as _, first, cut.is_some() || is_on_disk);
-                ((hosted.group.log.clone(), hosted.thread.clone()), Some(replica))
+                ((hosted.group().log.clone(), hosted.thread()), Some(replica))
             }
             None => (self.start_replica(new, Arc::clone(&slot) as _, cut.as_ref(), signer)?, None),
         };

@@ -9,7 +9,8 @@ use tokio::{sync::Semaphore, task::JoinHandle};
 use super::stop_switch::StopSwitch;
 use crate::{
     base::{
-        clock::{self, Clock, NodeClock},
+        clock,
+        clock::{Clock, NodeClock},
         error::Result,
         runtime,
     },
@@ -17,32 +18,41 @@ use crate::{
         Settings,
         table::{HEARTBEAT, STORAGE_MEMORY},
     },
-    group::{registry::Groups, replica::DiskResources, threads::GroupThreads},
-    net::transport::{
-        self, Dialer, Identity, Links, Requests, discover_peers,
-        external_client::{ClientAcceptor, ConnectionLimit},
+    group::{
+        registry::Groups,
+        replica::{
+            DiskResources,
+            disk::file::{Budget, DirectoryId},
+        },
+        threads::GroupThreads,
+    },
+    net::{
+        transport,
+        transport::{
+            Dialer, Identity, Links, Requests, discover_peers,
+            external_client::{ClientAcceptor, ConnectionLimit},
+        },
     },
     node::{
         Shared,
         access::security::Security,
-        backup::{last_backup::LastBackup, peers::BackupPeers, spool_files::SpoolFiles},
         catalog::Catalog,
+        data_directory::seed::Seed,
         decisions::acceptor_sets::AcceptorSets,
         directory::LocalDirectory,
         extensions::{routes::RouteRegistry, sagas::SagaRegistry},
         health::readiness,
         hosting::node_actor::NodeActor,
-        membership::turns::AnnouncedChanges,
+        operations::{
+            backup::{last_backup::LastBackup, peers::BackupPeers, spool_files::SpoolFiles},
+            membership::turns::AnnouncedChanges,
+        },
         peer_questions,
-        seed::Seed,
+        regions::Regions,
         serving::peer_answers::QuestionInput,
         settings::NodeSettings,
     },
-    storage::{
-        journal::Records,
-        rows::{Budget, DirectoryId},
-        snapshots::Archive,
-    },
+    storage::{journal::Records, snapshots::Archive},
     surroundings::{DiskPath, Surroundings, Thread, Workers, network::Listener},
     telemetry::recorder::Metrics,
     transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
@@ -60,6 +70,8 @@ pub(crate) struct NodeDeps {
     pub(crate) join: Vec<String>,
     /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<LocalDirectory>>,
+    /// `None` in a cluster in memory, whose families are not sharded.
+    pub(crate) regions: Option<Arc<Regions>>,
     /// The groups of which the node has records.
     pub(crate) earlier_groups: Vec<GroupId>,
     pub(crate) identity: Identity,
@@ -145,7 +157,7 @@ pub(crate) fn assemble(
         dispatch: dispatch.clone(),
         threads: GroupThreads::new(Arc::clone(&platform)),
         groups: Arc::clone(&groups),
-        acceptors: Arc::new(AcceptorSets::new(deps.seed.clone())),
+        quorums: Arc::default(),
         directory: deps.directory.clone(),
         earlier_groups: deps.earlier_groups,
         transactions: Arc::clone(&transactions),
@@ -157,12 +169,15 @@ pub(crate) fn assemble(
         metrics: metrics.clone(),
         data: deps.data,
     };
-    actor.start_first_acceptors()?;
+    let acceptors = Arc::new(AcceptorSets::new(deps.seed.clone()));
+    actor.start_first_acceptors(&acceptors)?;
     actor.start_three_phase_commit()?;
     actor.start_directory()?;
-    actor.prepare_regions();
+    if let Some(regions) = &deps.regions {
+        actor.prepare_regions(regions);
+    }
     let first_number = platform.random()? >> 1;
-    let backup_peers = serve_peer_requests(&actor, &identity, first_number);
+    let backup_peers = serve_peer_requests(&actor, &identity, &acceptors, first_number);
     let shared = Arc::new(Shared {
         id,
         cluster,
@@ -186,7 +201,9 @@ pub(crate) fn assemble(
         sagas: SagaRegistry::default(),
         routes: RouteRegistry::default(),
         transactions,
-        acceptors: Arc::clone(&actor.acceptors),
+        acceptors,
+        quorums: Arc::clone(&actor.quorums),
+        regions: deps.regions,
         directory: deps.directory,
         questions: Requests::new(peer_questions::address(), actor.links.clone(), first_number),
         actor: runtime::start_actor(actor),
@@ -226,9 +243,10 @@ fn connect_to_peers(
 fn serve_peer_requests(
     actor: &NodeActor,
     identity: &Identity,
+    acceptors: &Arc<AcceptorSets>,
     first_number: u64,
 ) -> Arc<BackupPeers> {
-    let NodeActor { dispatch, transactions, write_pause, acceptors, .. } = actor;
+    let NodeActor { dispatch, transactions, write_pause, .. } = actor;
     let peer_requests = PeerRequests::launch(
         identity.node,
         actor.time.clone(),

@@ -38,10 +38,10 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::internal::Builds;
 use consensus_core::{
     GroupId, Outcome,
     identity::{Greeting, Process},
+    internal::Builds,
     journal::Recovered,
 };
 use tokio::{sync::oneshot, task::JoinHandle};
@@ -71,19 +71,23 @@ use crate::{
     node::{
         Node, Shared,
         access::security::Security,
-        backup::{copies::SCRATCH, spool_files::SPOOL},
         data_directory::{
             DataDirectory,
             identity_file::IdentityFile,
             open_journal::{open_journal, restore_parked},
             peer_disk_file::PeerDiskFile,
             running_mark,
+            seed::{Seed, restore_of},
         },
-        directory::{self, LocalDirectory},
-        hosting::{node_actor::Shutdown, quorums},
-        membership::approvals::{approve_keys_of_start, check_keys_at_start},
+        directory::LocalDirectory,
+        directory_upkeep,
+        hosting::{node_actor::on_actor, quorums},
+        operations::{
+            backup::{copies::SCRATCH, spool_files::SPOOL},
+            membership::approvals::{approve_keys_of_start, check_keys_at_start},
+        },
         regions,
-        seed::{Seed, restore_of},
+        regions::Regions,
     },
     storage::{
         group_files::{read_names, snapshot_directory},
@@ -192,6 +196,7 @@ struct Opened {
     previous_address: Option<String>,
     seed: Option<Arc<Seed>>,
     directory: Arc<LocalDirectory>,
+    regions: Arc<Regions>,
     journal: JournalActor,
     recovered: Recovered,
     earlier_groups: Vec<GroupId>,
@@ -250,20 +255,16 @@ impl Opened {
             auth.read_journal(&recovered);
             check_keys_at_start(auth, &store)?;
         }
-        let directory = LocalDirectory::open(
-            &identity,
-            store,
-            settings,
-            surroundings,
-            &recovered,
-            seed.as_deref(),
-        )?;
+        let directory = LocalDirectory::open(&identity, store, &recovered, seed.as_deref());
+        let regions =
+            Regions::open(Arc::clone(&directory), settings, surroundings, seed.as_deref())?;
         Ok(Self {
             identity_file,
             identity,
             previous_address,
             seed,
             directory,
+            regions: Arc::new(regions),
             journal,
             recovered,
             earlier_groups,
@@ -337,6 +338,7 @@ impl Start {
             founders: opened.identity_file.founders,
             join: opened.identity_file.join,
             directory: Some(opened.directory),
+            regions: Some(opened.regions),
             earlier_groups: opened.earlier_groups,
             identity: opened.identity,
             recovered: opened.recovered,
@@ -378,10 +380,12 @@ fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<J
         runtime::spawn(Arc::clone(&shared.security).watch()),
         runtime::spawn(shared.metrics.clone().run_upkeep()),
     ];
+    if let Some(regions) = &shared.regions {
+        tasks.extend(regions::spawn_tasks(shared, regions));
+    }
     if let Some(directory) = shared.directory.clone() {
-        tasks.extend(regions::spawn_tasks(shared, &directory));
         tasks.push(runtime::spawn(quorums::run(Arc::clone(shared), Arc::clone(&directory))));
-        tasks.push(runtime::spawn(directory::run(Arc::clone(shared), directory)));
+        tasks.push(runtime::spawn(directory_upkeep::run(Arc::clone(shared), directory)));
     }
     if let Some(auth) = shared.identity.auth.clone().filter(|auth| auth.has_unchecked_keys()) {
         tasks.push(runtime::spawn(approve_keys_of_start(Arc::clone(shared), auth)));
@@ -426,7 +430,7 @@ impl Running {
             task.await.ok();
         }
         tasks.iter().for_each(JoinHandle::abort);
-        shared.actor.send(Shutdown).await.ok();
+        end_actors(&shared).await;
         drop(threads);
     }
 }
@@ -513,4 +517,18 @@ pub(crate) fn bind_error(address: SocketAddr, what: &str, error: &io::Error) -> 
     };
     let message = format!("cannot listen on {what} address {address}: {error}; {hint}");
     Error::new(Code::AddressInUse, message)
+}
+
+/// Ends the actors of all groups, decisions and atomic commits.
+async fn end_actors(node: &Shared) {
+    let acceptors = Arc::clone(&node.acceptors);
+    let ended = on_actor(node, move |actor| {
+        actor.groups.stop_all();
+        acceptors.close();
+        for roles in &actor.commit_roles {
+            roles.close();
+        }
+        Ok(())
+    });
+    ended.await.ok();
 }

@@ -26,7 +26,7 @@ use crate::{
             region_file::RegionFile,
         },
         directory::members::first_membership,
-        hosting::group_config,
+        group_config,
     },
     storage::{group_files, journal::Parking},
     surroundings::DiskPath,

@@ -7,11 +7,11 @@ use consensus_core::{
     regions::{Command, Move, Reason, RegionMap, Reports},
 };
 
-use super::{sharded_families, summary::describe_regions};
+use super::{Regions, sharded_families, summary::describe_regions};
 use crate::{
     answers::{Change, RegionList, RegionNode, RegionRow},
     base::error::{Code, Error, Result},
-    node::{Shared, directory::LocalDirectory},
+    node::Shared,
 };
 
 /// How many replicas a drained node still has, and how many of their regions are in each condition.
@@ -95,11 +95,11 @@ fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
 /// Returns the directory, and its state with all that was committed before the call. Operators'
 /// requests are checked against this state. Fails if no family is sharded yet, as there are then no
 /// regions to act on.
-pub(super) async fn current_map(node: &Shared) -> Result<(&LocalDirectory, Directory)> {
+pub(super) async fn current_map(node: &Shared) -> Result<(&Regions, Directory)> {
     node.check_membership()?;
-    match &node.directory {
-        Some(directory) if has_placed_family(node) => {
-            Ok((directory, directory.current_state().await?))
+    match &node.regions {
+        Some(regions) if has_placed_family(node) => {
+            Ok((regions, regions.directory.current_state().await?))
         }
         Some(_) | None => {
             Err(refusal("no family is sharded on all nodes; see docs/sharding.md".to_owned()))
@@ -108,12 +108,12 @@ pub(super) async fn current_map(node: &Shared) -> Result<(&LocalDirectory, Direc
 }
 
 pub(crate) fn has_placed_family(node: &Shared) -> bool {
-    node.directory.as_ref().is_some_and(|directory| !directory.regions.file().families.is_empty())
+    node.regions.as_ref().is_some_and(|regions| !regions.file().families.is_empty())
 }
 
 pub(crate) async fn pause_driver(node: &Shared, is_on: bool) -> Result {
-    let (directory, _) = current_map(node).await?;
-    directory.change_regions(vec![Command::Pause(is_on)]).await
+    let (regions, _) = current_map(node).await?;
+    regions.change_regions(vec![Command::Pause(is_on)]).await
 }
 
 /// Begins to move a region's replica, or tells how far that move is. A preview only checks. The
@@ -125,7 +125,7 @@ pub(crate) async fn move_replica(
     to: NodeId,
     is_preview: bool,
 ) -> Result<Change> {
-    let (directory, state) = current_map(node).await?;
+    let (regions, state) = current_map(node).await?;
     let map = state.regions();
     let group = GroupId::named(name);
     let region = map.regions.get(&group).ok_or_else(|| super::unknown_region(name))?;
@@ -140,7 +140,7 @@ pub(crate) async fn move_replica(
     map.check_move(region, change, state.members()).map_err(refusal)?;
     check_target(&describe_regions(node, None), name, to)?;
     if !is_preview {
-        directory.change_regions(vec![Command::Move(group, region.generation, change)]).await?;
+        regions.change_regions(vec![Command::Move(group, region.generation, change)]).await?;
     }
     Ok(under_way(effect))
 }
@@ -154,7 +154,7 @@ pub(crate) async fn drain(
     may_shrink: bool,
     is_preview: bool,
 ) -> Result<Change> {
-    let (directory, mut state) = current_map(node).await?;
+    let (regions, mut state) = current_map(node).await?;
     if !state.members().is_member(drained) {
         let message = format!("{drained} is not a member; see `members`");
         return if may_shrink { Ok(done(message)) } else { Err(refusal(message)) };
@@ -182,11 +182,11 @@ pub(crate) async fn drain(
     }
     let is_room_checked = must_have_room;
     if is_new && !is_preview {
-        directory.change_regions(vec![Command::Drain(drained, true)]).await?;
-        state = directory.current_state().await?;
+        regions.change_regions(vec![Command::Drain(drained, true)]).await?;
+        state = regions.directory.current_state().await?;
     }
     let map = state.regions();
-    let reports = directory.regions.reports(node);
+    let reports = regions.reports(node);
     // The map lacks the regions of a family that is just being sharded. The count below would miss
     // their replicas, and could report the drain as done too early.
     let is_converting = |name| !map.has_family(name) && map.registration(drained, name).is_some();
@@ -243,11 +243,11 @@ fn remaining_on(node: &Shared, drained: NodeId, map: &RegionMap, reports: &Repor
 }
 
 pub(crate) async fn end_drain(node: &Shared, drained: NodeId) -> Result<Change> {
-    let (directory, state) = current_map(node).await?;
+    let (regions, state) = current_map(node).await?;
     if !state.members().is_member(drained) {
         return Err(refusal(format!("{drained} is not a member; see `members`")));
     }
-    directory.change_regions(vec![Command::Drain(drained, false)]).await?;
+    regions.change_regions(vec![Command::Drain(drained, false)]).await?;
     let note = if state.members().is_voter(drained) { "" } else { ", after `promote`" };
     Ok(done(format!("{drained} takes replicas again{note}")))
 }

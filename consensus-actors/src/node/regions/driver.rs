@@ -10,44 +10,44 @@ use consensus_core::{
     regions::{Action, Command, Driver, Limits},
 };
 
-use super::IDLE_PAUSE;
+use super::{IDLE_PAUSE, Regions};
 use crate::{
     base::{invariants::assert_if_simulated, runtime},
     config::table::{
         REGIONS_COPIES_MAX, REGIONS_COPY_RATE, REGIONS_DEAD_AFTER, REGIONS_LINGER,
         REGIONS_MERGE_AFTER, REGIONS_SPLIT_CALLS,
     },
-    node::{Shared, directory::LocalDirectory},
+    node::Shared,
 };
 
 /// Plans the placement of regions round by round, and carries the plans out. The task runs on every
 /// node, but acts only on the directory's leader.
-pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+pub(super) async fn run(node: Arc<Shared>, regions: Arc<Regions>) {
     let settings = node.settings.current();
     let mut limits = Limits {
         dead_after: settings.get(&REGIONS_DEAD_AFTER),
         copies_max: settings.get(&REGIONS_COPIES_MAX) as usize,
         copy_rate: settings.get(&REGIONS_COPY_RATE).0,
-        split_bytes: directory.regions.split_bytes(&settings),
+        split_bytes: regions.split_bytes(&settings),
         split_calls: settings.get(&REGIONS_SPLIT_CALLS),
         merge_after: settings.get(&REGIONS_MERGE_AFTER),
         linger: settings.get(&REGIONS_LINGER),
     };
-    let mut changes = directory.regions.changes.subscribe();
+    let mut changes = regions.changes.subscribe();
     let mut driver = Driver::new(limits);
     let mut has_sent = false;
     loop {
-        directory.regions.pause(&mut changes, IDLE_PAUSE).await;
+        regions.pause(&mut changes, IDLE_PAUSE).await;
         // Nothing is planned while a backup looks for a consistent cut of all groups.
         node.backup_peers.pause.wait_for_end().await;
         // The default depends on the families, which the program hosts one by one.
-        let split_bytes = directory.regions.split_bytes(&settings);
+        let split_bytes = regions.split_bytes(&settings);
         if split_bytes != limits.split_bytes {
             limits.split_bytes = split_bytes;
             driver = Driver::new(limits);
         }
         let leads_directory =
-            directory.status().is_some_and(|status| status.leader == Some(node.id));
+            regions.directory.status().is_some_and(|status| status.leader == Some(node.id));
         if !leads_directory {
             // The driver's timers would be outdated by the time that this node leads again.
             driver = Driver::new(limits);
@@ -55,13 +55,13 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         }
         // The local copy of the state may still lack the commands of the last round.
         let state = if has_sent {
-            directory.current_state().await.ok().map(Arc::new)
+            regions.directory.current_state().await.ok().map(Arc::new)
         } else {
-            directory.state()
+            regions.directory.state()
         };
         let Some(state) = state else { continue };
         let now = Time::ZERO + node.catalog.uptime();
-        let reports = directory.regions.reports(&node);
+        let reports = regions.reports(&node);
         let actions = driver.plan(now, state.regions(), state.members(), &reports);
         assert_if_simulated(&node.id, || {
             check_round(&driver, state.regions(), state.members(), &actions)
@@ -74,7 +74,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         }
         has_sent = !commands.is_empty();
         // After a failure, a later round plans the same.
-        directory.change_regions(commands).await.ok();
+        regions.change_regions(commands).await.ok();
     }
 }
 

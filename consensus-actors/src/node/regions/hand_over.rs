@@ -11,12 +11,12 @@ use consensus_core::{
 };
 use tokio::time::sleep;
 
-use super::{BUSY_PAUSE, HostedRegion};
+use super::{BUSY_PAUSE, HostedRegion, Regions};
 use crate::{
     base::{runtime, sync::lock},
     config::table::REGIONS_FREEZE_MAX,
     group::calls::call::Call,
-    node::{Shared, directory::LocalDirectory},
+    node::Shared,
 };
 
 /// The pause while the process waits for locks, or for a state that is lent.
@@ -60,7 +60,7 @@ fn due_plan(region: &HostedRegion, node: &Shared, state: &Directory) -> Option<P
 pub(super) fn start(
     region: &Arc<HostedRegion>,
     node: &Arc<Shared>,
-    directory: &Arc<LocalDirectory>,
+    regions: &Arc<Regions>,
     state: &Directory,
 ) {
     let Some(plan) = due_plan(region, node, state) else { return };
@@ -70,9 +70,9 @@ pub(super) fn start(
     }
     let region = Arc::clone(region);
     let node = Arc::clone(node);
-    let directory = Arc::clone(directory);
+    let regions = Arc::clone(regions);
     runtime::spawn(async move {
-        if let Some(result) = run(&region, &node, &directory, &plan).await {
+        if let Some(result) = run(&region, &node, &regions, &plan).await {
             let from = &region.group.name;
             let to = &plan.target;
             match &result {
@@ -81,18 +81,18 @@ pub(super) fn start(
             }
             // The plan stays due until the map shows its end, or this node no longer leads.
             let ended = Command::Ended(plan.source, plan.id, result);
-            while is_due(&region, &node, &directory, &plan) {
-                directory.change_regions(vec![ended.clone()]).await.ok();
+            while is_due(&region, &node, &regions, &plan) {
+                regions.change_regions(vec![ended.clone()]).await.ok();
                 sleep(BUSY_PAUSE).await;
             }
         }
         lock(&region.state).is_handing_over = false;
-        directory.regions.wake();
+        regions.wake();
     });
 }
 
-fn is_due(region: &HostedRegion, node: &Shared, directory: &LocalDirectory, plan: &Plan) -> bool {
-    let state = directory.newest_state().unwrap_or_default();
+fn is_due(region: &HostedRegion, node: &Shared, regions: &Regions, plan: &Plan) -> bool {
+    let state = regions.directory.newest_state().unwrap_or_default();
     due_plan(region, node, &state).as_ref() == Some(plan)
 }
 
@@ -102,14 +102,14 @@ fn is_due(region: &HostedRegion, node: &Shared, directory: &LocalDirectory, plan
 async fn run(
     region: &HostedRegion,
     node: &Shared,
-    directory: &LocalDirectory,
+    regions: &Regions,
     plan: &Plan,
 ) -> Option<Result<(), String>> {
     let freeze_max = node.settings.current().get(&REGIONS_FREEZE_MAX);
     let mut process = HandOver::new(plan.clone(), region.family.layout, freeze_max)
         .with_page_bytes(node.surroundings.limits.page_bytes);
     let mut reply = Progress::Done;
-    while is_due(region, node, directory, plan) {
+    while is_due(region, node, regions, plan) {
         // While no keys are frozen, a pause blocks no caller, so commands and backups go first.
         if process.may_pause() {
             sleep(PAGE_PAUSE).await;

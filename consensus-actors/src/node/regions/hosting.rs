@@ -3,16 +3,15 @@
 use std::sync::{Arc, Mutex};
 
 use consensus_core::{
-    GroupId, Membership, Status,
+    GroupId, Membership,
     codec::Encode,
-    raft::Raft,
     regions::{HostedFamily, ReplicaId},
     releases::Release,
     replica::AnyReplica,
     spans::Layout,
 };
 
-use super::{HostedRegion, routing};
+use super::{HostedRegion, Regions, routing};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -22,16 +21,12 @@ use crate::{
         Choice, Layers,
         choices::Storage,
         sharding::{Sharding, family_of, first_groups, is_split_off},
-        table::{
-            DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING, STORAGE,
-        },
+        table::{IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING, STORAGE},
     },
     group::{
-        calls::router::Router,
-        hosted::{Group, Log},
-        region::{NO_ROLE, RegionReplica, ShardedFamily},
+        hosted::Group,
+        region::{RegionReplica, ShardedFamily},
         replica::{ProtocolHandle, ReplicaHost},
-        role_slot::RoleSlot,
     },
     node::{
         Shared,
@@ -39,12 +34,13 @@ use crate::{
             family_file::read_families,
             region_file::{RegionFile, Splits},
         },
-        directory::{LocalDirectory, members::known_members},
+        directory::members::known_members,
+        group_config,
         hosting::{
             group::HostingPlan,
-            group_config,
-            node_actor::{NodeActor, Started, on_actor},
+            node_actor::{NodeActor, on_actor},
             start_group::NewGroup,
+            start_region::RegionHost,
         },
     },
     storage::snapshots::Close,
@@ -110,7 +106,7 @@ pub(in crate::node) fn sharding_of(
 
 /// Returns the sharding that `regions.json` has for a family.
 fn placed_sharding(node: &Shared, family: &str) -> Option<Sharding> {
-    let file = node.directory.as_ref()?.regions.file();
+    let file = node.regions.as_ref()?.file();
     match file.families.get(family)? {
         Layout::Range => Some(Sharding::Range),
         Layout::Hash => Some(Sharding::Hash),
@@ -118,8 +114,8 @@ fn placed_sharding(node: &Shared, family: &str) -> Option<Sharding> {
 }
 
 fn was_founded_unsharded(node: &Shared, family: &str) -> bool {
-    let Some(directory) = &node.directory else { return false };
-    let Ok(group_counts) = read_families(&directory.regions.data) else {
+    let Some(regions) = &node.regions else { return false };
+    let Ok(group_counts) = read_families(&regions.data) else {
         return false;
     };
     group_counts.get(family).is_some_and(|count| has_begun(node, family, *count as usize))
@@ -135,7 +131,7 @@ pub(in crate::node) fn sharded_family(
     groups: usize,
     plan: &HostingPlan,
 ) -> Result<Option<Arc<ShardedFamily>>> {
-    let Some(directory) = &node.directory else { return Ok(None) };
+    let Some(regions) = &node.regions else { return Ok(None) };
     if sharding == Sharding::Fixed {
         return Ok(None);
     }
@@ -157,7 +153,7 @@ pub(in crate::node) fn sharded_family(
         versions: release.versions(),
         release: release.encoded().into(),
     };
-    let is_placed = directory.regions.file().families.contains_key(name).into();
+    let is_placed = regions.file().families.contains_key(name).into();
     let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::Hash };
     let is_on_disk = settings.get(&STORAGE) == Storage::Disk;
     Ok(Some(Arc::new(ShardedFamily {
@@ -169,15 +165,24 @@ pub(in crate::node) fn sharded_family(
     })))
 }
 
-/// Registers a group that was just hosted as a region, and starts its replica if this node has one.
-/// Does nothing for a group outside a sharded family.
-pub(in crate::node) async fn add_region(
+/// Hosts a group as a region of `family`, and starts its replica if this node has one.
+pub(in crate::node) async fn host_region(
+    node: &Shared,
+    plan: HostingPlan,
+    family: &Arc<ShardedFamily>,
+) -> Result<Arc<Group>> {
+    let started = plan.start(Some(Arc::clone(family))).await?;
+    add_region(node, &started.group, Arc::clone(family), started.thread.clone()).await?;
+    Ok(started.publish(node))
+}
+
+async fn add_region(
     node: &Shared,
     group: &Arc<Group>,
+    family: Arc<ShardedFamily>,
     thread: Option<Thread>,
 ) -> Result {
-    let Some(directory) = &node.directory else { return Ok(()) };
-    let Some(family) = group.family.clone() else { return Ok(()) };
+    let Some(regions) = &node.regions else { return Ok(()) };
     let id = GroupId::named(&group.name);
     if !is_split_off(&group.name) {
         // Lists the root among the hosted groups, even if it has no replica here. This comes first,
@@ -193,18 +198,19 @@ pub(in crate::node) async fn add_region(
         group: Arc::clone(group),
         family,
         thread,
-        changes: directory.regions.changes.clone(),
+        changes: regions.changes.clone(),
         state: Mutex::default(),
     });
-    lock(&directory.regions.hosted).insert(id, Arc::clone(&region));
-    on_actor(node, move |actor| actor.update_replica(&region)).await
+    lock(&regions.hosted).insert(id, Arc::clone(&region));
+    let regions = Arc::clone(regions);
+    on_actor(node, move |actor| actor.update_replica(&regions, &region)).await
 }
 
 /// Hosts the regions that were split off in a family, as `splits` lists them. A node hosts every
 /// region, even without a replica of it, so that it can forward the region's calls.
 pub(super) async fn host_new_regions(
     node: &Shared,
-    directory: &LocalDirectory,
+    regions: &Regions,
     family: &Arc<ShardedFamily>,
     splits: &Splits,
 ) -> Result {
@@ -214,12 +220,10 @@ pub(super) async fn host_new_regions(
         if !is_new {
             continue;
         }
-        let plan = lock(&directory.regions.plans)
-            .get(&family.name)
-            .map(|plan_group| plan_group(name.clone()));
-        if let Some(mut plan) = plan {
-            plan.family = Some(Arc::clone(family));
-            plan.host().await?;
+        let plan =
+            lock(&regions.plans).get(&family.name).map(|plan_group| plan_group(name.clone()));
+        if let Some(plan) = plan {
+            host_region(node, plan, family).await?;
         }
     }
     Ok(())
@@ -244,11 +248,11 @@ pub(in crate::node) async fn add_sharded_family(
     }
     // Before the cluster adds a node, it compares this record with its own layout.
     node.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
-    if let Some(directory) = &node.directory {
-        lock(&directory.regions.plans).insert(family.name.clone(), plan);
-        host_new_regions(node, directory, &family, &directory.regions.file().splits).await?;
-        lock(&directory.regions.families).push(family);
-        directory.regions.wake();
+    if let Some(regions) = &node.regions {
+        lock(&regions.plans).insert(family.name.clone(), plan);
+        host_new_regions(node, regions, &family, &regions.file().splits).await?;
+        lock(&regions.families).push(family);
+        regions.wake();
     }
     Ok(())
 }
@@ -265,21 +269,26 @@ impl HostedRegion {
     }
 
     /// Returns the replica that must run on this node, if any.
-    pub(super) fn wanted_replica(&self, directory: &LocalDirectory) -> Option<WantedReplica> {
-        let unsharded_members = directory.known_first_members(self.id);
-        let stored =
-            directory.regions.file().replicas.running(self.id, unsharded_members.is_some())?;
+    pub(super) fn wanted_replica(&self, regions: &Regions) -> Option<WantedReplica> {
+        let unsharded_members = regions.directory.known_first_members(self.id);
+        let stored = regions.file().replicas.running(self.id, unsharded_members.is_some())?;
         // A replica of generation 0 is from before its family was sharded.
         let first_members =
             if stored.generation == 0 { unsharded_members? } else { stored.first_members() };
         Some(WantedReplica { generation: stored.generation, first_members })
     }
+}
 
-    /// Gives the region a replica on this node, and returns it. The actor that takes the region's
-    /// calls outlives its replicas, so it is given the first `state` and the consensus roles in
-    /// `protocol`, before these start. With `is_restoring`, it applies no entry until a snapshot is
-    /// restored.
-    pub(in crate::node) fn attach(
+impl RegionHost for HostedRegion {
+    fn group(&self) -> &Group {
+        &self.group
+    }
+
+    fn thread(&self) -> Option<Thread> {
+        self.thread.clone()
+    }
+
+    fn attach(
         &self,
         id: ReplicaId,
         protocol: Arc<dyn ProtocolHandle>,
@@ -297,25 +306,17 @@ impl HostedRegion {
     }
 }
 
-/// Returns a slot that drops all inputs.
-fn no_roles() -> Arc<RoleSlot<Raft>> {
-    let slot = RoleSlot::empty();
-    slot.set_at_rest(true);
-    Arc::new(slot)
-}
-
 impl NodeActor {
     /// Connects a starting node to the exchange of reports with its peers. Also frees the journal
     /// records and files of deleted replicas: a deletion is stored in `regions.json` first, so the
     /// previous process may have ended before it freed them.
-    pub(in crate::node) fn prepare_regions(&mut self) {
-        let Some(directory) = &self.directory else { return };
-        directory.regions.links.set(self.links.clone()).ok();
-        let report_input = routing::ReportInput(Arc::downgrade(directory));
+    pub(in crate::node) fn prepare_regions(&mut self, regions: &Arc<Regions>) {
+        regions.links.set(self.links.clone()).ok();
+        let report_input = routing::ReportInput(Arc::downgrade(regions));
         self.dispatch.add(routing::address(), Arc::new(report_input));
-        let file = directory.regions.file();
+        let file = regions.file();
         self.groups.set_deleted(file.splits.deleted.clone());
-        file.remove_deleted(&directory.regions.data);
+        file.remove_deleted(&regions.data);
         self.release_deleted_records(&file);
     }
 
@@ -329,56 +330,20 @@ impl NodeActor {
         self.recovered.records.retain(|storage, _| !file.is_deleted(*storage));
     }
 
-    /// Starts the actor that takes the calls of a region. It begins without consensus roles, as a
-    /// node that has no replica only forwards calls. `update_replica` adds them if this node must
-    /// have one.
-    pub(in crate::node) fn start_region(&mut self, new: NewGroup) -> Result<Started> {
-        let name = new.name.clone();
-        let layout = new.family.as_ref().map(|family| family.layout);
-        let (log, thread) = self.start_replica(new, no_roles(), None, None)?;
-        self.run_without_roles(&name, &log);
-        // A router finds the region of a key. One serves a root and all regions split off from it.
-        if let Some(layout) = layout
-            && !is_split_off(&name)
-        {
-            let groups = Arc::downgrade(&self.groups);
-            let deadline = self.settings.group(&name).get(&DEADLINE);
-            let connect = Box::new(move |name: &str| groups.upgrade()?.sink(GroupId::named(name)));
-            let router = Router::new(Arc::clone(&log.inbox) as _, layout, deadline, connect);
-            self.groups.add_router(GroupId::named(&name), router);
-        }
-        Ok(Started {
-            protocol: self.settings.group(&name).get(&PROTOCOL),
-            log,
-            eventual: None,
-            thread,
-        })
-    }
-
-    /// Lets a region take calls while this node has no replica of it. Messages for the consensus
-    /// roles are dropped, and the routing task tells the actor where to forward calls.
-    fn run_without_roles(&self, name: &str, log: &Log) {
-        let (input, running) = self.inputs(name, log, no_roles(), None);
-        self.groups.connect(GroupId::named(name), input);
-        self.groups.start(GroupId::named(name), running, None);
-        log.status.set_status(Status {
-            role: NO_ROLE,
-            membership: log.status.membership(),
-            ..Status::default()
-        });
-    }
-
     /// Ends and starts the replica of a region, as `regions.json` says. If the region has left this
     /// node and returned, it does both: a replica of another generation is a different member, and
     /// must not use the old one's log or state.
-    pub(super) fn update_replica(&mut self, region: &Arc<HostedRegion>) -> Result {
-        let Some(directory) = self.directory.clone() else { return Ok(()) };
+    pub(super) fn update_replica(
+        &mut self,
+        regions: &Regions,
+        region: &Arc<HostedRegion>,
+    ) -> Result {
         let is_hosted = self.groups.name(region.id).is_some();
         if !is_hosted {
             return Ok(());
         }
         let Group { name, kind, log, .. } = &*region.group;
-        let wanted = region.wanted_replica(&directory);
+        let wanted = region.wanted_replica(regions);
         let wanted_generation = wanted.as_ref().map(|wanted| wanted.generation);
 
         let unwanted = lock(&region.state)
@@ -399,11 +364,13 @@ impl NodeActor {
             let mut config = self.log_config(name, id.member(), wanted.first_members)?;
             config.tail_entries = TAIL_ENTRIES;
             config.tail_bytes = TAIL_BYTES;
-            let new =
-                NewGroup { region: Some((Arc::clone(region), id)), ..NewGroup::new(name, kind) };
+            let new = NewGroup {
+                region: Some((Arc::clone(region) as _, id)),
+                ..NewGroup::new(name, kind)
+            };
             self.start_log(config, new)?;
         }
-        directory.regions.wake();
+        regions.wake();
         Ok(())
     }
 }
@@ -412,8 +379,8 @@ impl NodeActor {
 /// its number of groups can still be corrected. Without a directory, it always counts as begun.
 pub(in crate::node) fn has_begun(node: &Shared, family: &str, groups: usize) -> bool {
     let mut ids = first_groups(family, groups).map(|name| GroupId::named(&name));
-    node.directory.as_ref().is_none_or(|directory| {
-        directory.regions.file().families.contains_key(family)
-            || ids.any(|id| directory.known_first_members(id).is_some())
+    node.regions.as_ref().is_none_or(|regions| {
+        regions.file().families.contains_key(family)
+            || ids.any(|id| regions.directory.known_first_members(id).is_some())
     })
 }

@@ -9,29 +9,29 @@ use consensus_core::{
 };
 use serde::Serialize;
 
-use super::{HostedRegion, sharded_families};
+use super::{HostedRegion, Regions, sharded_families};
 use crate::{
     base::error::Result,
     config::table::ZONE,
     group::region::ShardedFamily,
-    node::{Shared, data_directory::region_file::Splits, directory::LocalDirectory},
+    node::{Shared, data_directory::region_file::Splits},
 };
 
 /// The room in an entry for what surrounds a list, and for what surrounds a list within that list.
 const WRAPPING_BYTES: usize = 512;
 
-impl LocalDirectory {
+impl Regions {
     /// Sends commands to the map, in order, and in as few entries as possible.
     pub(super) async fn change_regions(&self, commands: Vec<Command>) -> Result {
-        for part in split(commands, self.command_bytes() - WRAPPING_BYTES) {
-            self.send(&directory::Command::Regions(part)).await?;
+        for part in split(commands, self.directory.command_bytes() - WRAPPING_BYTES) {
+            self.directory.send(&directory::Command::Regions(part)).await?;
         }
         Ok(())
     }
 
     /// Splits a list that a single command to the map would carry.
     fn split_list<T: Serialize>(&self, items: Vec<T>) -> Vec<Vec<T>> {
-        split(items, self.command_bytes() - 2 * WRAPPING_BYTES)
+        split(items, self.directory.command_bytes() - 2 * WRAPPING_BYTES)
     }
 }
 
@@ -60,7 +60,7 @@ fn split<T: Serialize>(items: Vec<T>, bytes_max: usize) -> Vec<Vec<T>> {
 /// added. The list is empty if nothing can or need be done.
 pub(super) fn registrations(
     node: &Shared,
-    directory: &LocalDirectory,
+    regions: &Regions,
     state: &Directory,
     hosted: &[Arc<HostedRegion>],
 ) -> Vec<Command> {
@@ -85,17 +85,17 @@ pub(super) fn registrations(
     if let Some(seed) = &node.seed
         && seed.splits.last_id > map.last_id
     {
-        return inherit(directory, &seed.splits);
+        return inherit(regions, &seed.splits);
     }
     families
         .iter()
-        .flat_map(|family| add_first_regions(node, directory, state, family, hosted))
+        .flat_map(|family| add_first_regions(node, regions, state, family, hosted))
         .collect()
 }
 
 /// Returns the commands that take over the history of the cluster from which this one was restored.
-fn inherit(directory: &LocalDirectory, splits: &Splits) -> Vec<Command> {
-    let parts = directory.split_list(Vec::from_iter(splits.deleted.iter().copied()));
+fn inherit(regions: &Regions, splits: &Splits) -> Vec<Command> {
+    let parts = regions.split_list(Vec::from_iter(splits.deleted.iter().copied()));
     let deletions = parts.into_iter().map(|deleted| Command::Inherit(0, deleted));
     // The id comes last, because it shows that nothing is left to take over.
     deletions.chain([Command::Inherit(splits.last_id, Vec::new())]).collect()
@@ -105,7 +105,7 @@ fn inherit(directory: &LocalDirectory, splits: &Splits) -> Vec<Command> {
 /// them. `AddFamily` carries as many as fit into one log entry. The rest follow in `AddRegions`.
 fn add_first_regions(
     node: &Shared,
-    directory: &LocalDirectory,
+    regions: &Regions,
     state: &Directory,
     family: &ShardedFamily,
     hosted: &[Arc<HostedRegion>],
@@ -121,7 +121,7 @@ fn add_first_regions(
         .iter()
         .filter(|region| region.family.name == family.name && !map.has_had(region.id))
         .filter_map(|region| Some((region.group.name.clone(), first_keys(&region.group.name)?)));
-    let mut parts = directory.split_list(missing.collect()).into_iter();
+    let mut parts = regions.split_list(missing.collect()).into_iter();
 
     let by = node.id;
     let replicas = family.report.replicas;

@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::directory::Directory;
 use tokio::time::sleep;
 
-use super::IDLE_PAUSE;
-use crate::node::{Shared, directory::LocalDirectory, peer_questions::Question};
+use super::{IDLE_PAUSE, Regions};
+use crate::node::{Shared, peer_questions::Question};
 
 /// How long a peer may take to send its state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,22 +18,22 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fetches the directory's state from the most advanced peer, whenever this node has not reached
 /// that peer's index after a pause. The other tasks read the copy through `newest_state`; the local
 /// replica of the directory is not changed.
-pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+pub(super) async fn run(node: Arc<Shared>, regions: Arc<Regions>) {
     loop {
-        let reports = directory.regions.reports(&node);
+        let reports = regions.reports(&node);
         let indexes = reports.iter().map(|(peer, report)| (report.directory_index, *peer));
         let most_advanced = indexes.max();
         // A healthy replica reaches that index meanwhile.
         sleep(IDLE_PAUSE).await;
-        let own_index = directory.newest().map_or(0, |(index, _)| index);
+        let own_index = regions.directory.newest().map_or(0, |(index, _)| index);
         if let Some((index, peer)) = most_advanced
             && own_index < index
-            && directory.regions.has_families()
+            && regions.has_families()
         {
             let asked = node.questions.ask_within(peer, &Question::Directory, ANSWER_TIMEOUT);
             let answer: Option<(u64, Directory)> = asked.await;
             if let Some((index, state)) = answer {
-                directory.offer_state(index, Arc::new(state));
+                regions.directory.offer_state(index, Arc::new(state));
             }
         }
     }

@@ -35,6 +35,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use super::data_directory::seed::Seed;
 use crate::{
     base::{error::Result, runtime, sync::lock},
     config::{
@@ -49,7 +50,7 @@ use crate::{
     net::transport::Links,
     node::{
         Shared, data_directory::region_file::RegionFile, directory::LocalDirectory,
-        hosting::group::HostingPlan, seed::Seed,
+        hosting::group::HostingPlan,
     },
     surroundings::{DiskPath, Surroundings, Thread},
 };
@@ -65,8 +66,9 @@ const PAUSE_FOR_REGION: Duration = Duration::from_micros(30);
 /// Returns how the group of a family with this name is hosted.
 pub(super) type PlanGroup = Box<dyn Fn(String) -> HostingPlan + Send>;
 
-/// What a node knows of regions, besides the directory.
+/// What a node knows of regions.
 pub(crate) struct Regions {
+    directory: Arc<LocalDirectory>,
     data: DiskPath,
     /// How many bytes of replicas this node may hold in memory, and on disk.
     capacity_in_memory: u64,
@@ -83,17 +85,17 @@ pub(crate) struct Regions {
     was_ready: AtomicBool,
     /// Wakes the task that measures regions.
     spans_changed: tokio::sync::Notify,
-    /// Wakes the tasks that wait in [`Self::pause`].
+    /// Wakes the tasks that wait in [`Self::pause`]. The directory sends here too.
     changes: broadcast::Sender<()>,
 }
 
 /// A region whose calls this node takes.
 pub(super) struct HostedRegion {
     id: GroupId,
-    pub(super) group: Arc<Group>,
+    group: Arc<Group>,
     family: Arc<ShardedFamily>,
     /// The thread for its roles.
-    pub(super) thread: Option<Thread>,
+    thread: Option<Thread>,
     changes: broadcast::Sender<()>,
     state: Mutex<RegionState>,
 }
@@ -147,6 +149,7 @@ impl Regions {
     /// `seed` is the backup from which the cluster was restored, if any. The capacity, up to which
     /// the driver gives this node replicas, defaults to half of the free memory.
     pub(super) fn open(
+        directory: Arc<LocalDirectory>,
         settings: &Settings,
         surroundings: &Surroundings,
         seed: Option<&Seed>,
@@ -169,7 +172,8 @@ impl Regions {
             links: OnceLock::new(),
             was_ready: AtomicBool::new(false),
             spans_changed: Default::default(),
-            changes: broadcast::Sender::new(1),
+            changes: directory.changes.clone(),
+            directory,
         })
     }
 
@@ -208,21 +212,18 @@ impl Regions {
 
 /// Returns the sharded families of which all regions are hosted.
 pub(crate) fn sharded_families(node: &Shared) -> Vec<Arc<ShardedFamily>> {
-    let Some(directory) = &node.directory else { return Vec::new() };
-    lock(&directory.regions.families).clone()
+    let Some(regions) = &node.regions else { return Vec::new() };
+    lock(&regions.families).clone()
 }
 
 /// Starts the tasks that route calls, follow the map, run the placement driver, measure regions,
 /// and copy the map from a peer while this node's own is behind.
-pub(super) fn spawn_tasks(
-    node: &Arc<Shared>,
-    directory: &Arc<LocalDirectory>,
-) -> [JoinHandle<()>; 5] {
+pub(super) fn spawn_tasks(node: &Arc<Shared>, regions: &Arc<Regions>) -> [JoinHandle<()>; 5] {
     [
-        runtime::spawn(routing::run(Arc::clone(node), Arc::clone(directory))),
-        runtime::spawn(replicas::run(Arc::clone(node), Arc::clone(directory))),
-        runtime::spawn(driver::run(Arc::clone(node), Arc::clone(directory))),
-        runtime::spawn(sizes::run(Arc::clone(node), Arc::clone(directory))),
-        runtime::spawn(map_copy::run(Arc::clone(node), Arc::clone(directory))),
+        runtime::spawn(routing::run(Arc::clone(node), Arc::clone(regions))),
+        runtime::spawn(replicas::run(Arc::clone(node), Arc::clone(regions))),
+        runtime::spawn(driver::run(Arc::clone(node), Arc::clone(regions))),
+        runtime::spawn(sizes::run(Arc::clone(node), Arc::clone(regions))),
+        runtime::spawn(map_copy::run(Arc::clone(node), Arc::clone(regions))),
     ]
 }

@@ -15,7 +15,7 @@ use consensus_core::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    BUSY_PAUSE, HostedRegion, IDLE_PAUSE, hand_over, hosting::host_new_regions,
+    BUSY_PAUSE, HostedRegion, IDLE_PAUSE, Regions, hand_over, hosting::host_new_regions,
     map_changes::registrations, sharded_families,
 };
 use crate::{
@@ -30,7 +30,6 @@ use crate::{
     node::{
         Shared,
         data_directory::region_file::{RegionFile, Splits},
-        directory::LocalDirectory,
         hosting::node_actor::{NodeActor, on_actor},
     },
 };
@@ -43,17 +42,17 @@ const FAILED_STEP_PAUSE: Duration = BUSY_PAUSE.saturating_mul(4);
 
 /// Brings this node in line with the map after each change, and periodically. A failed round is
 /// repeated sooner, and an error that persists is logged only once.
-pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let mut changes = directory.regions.changes.subscribe();
+pub(super) async fn run(node: Arc<Shared>, regions: Arc<Regions>) {
+    let mut changes = regions.changes.subscribe();
     let mut last_error = None;
     let mut cleaned_at = Instant::now();
     loop {
         // A snapshot that was being written may have outlasted the deletion of its replica.
-        if cleaned_at.elapsed() >= REST && directory.regions.has_families() {
-            remove_deleted_replicas(&node, &directory).await;
+        if cleaned_at.elapsed() >= REST && regions.has_families() {
+            remove_deleted_replicas(&node, &regions).await;
             cleaned_at = Instant::now();
         }
-        let error = run_round(&node, &directory).await.err();
+        let error = run_round(&node, &regions).await.err();
         if let Some(error) = &error
             && last_error != Some(error.code())
         {
@@ -61,69 +60,73 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         }
         last_error = error.map(|error| error.code());
         let pause = if last_error.is_some() { IDLE_PAUSE } else { REST };
-        directory.regions.pause(&mut changes, pause).await;
+        regions.pause(&mut changes, pause).await;
     }
 }
 
 /// Makes `regions.json`, the hosted regions and their replicas match the map. Returns the first
 /// error.
-async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Result {
+async fn run_round(node: &Arc<Shared>, regions: &Arc<Regions>) -> Result {
     // A program that has dropped its only sharded family must still delete the replicas that leave.
-    let had_families = !node.catalog.is_starting() && !directory.regions.file().families.is_empty();
-    if !directory.regions.has_families() && !had_families {
+    let had_families = !node.catalog.is_starting() && !regions.file().families.is_empty();
+    if !regions.has_families() && !had_families {
         return Ok(());
     }
-    let hosted = directory.regions.all();
-    let reports = directory.regions.reports(node);
+    let hosted = regions.all();
+    let reports = regions.reports(node);
     // Until all nodes have enrolled in the directory, the round works with an empty map.
-    let state = directory.newest_state().filter(|state| state.is_complete()).unwrap_or_default();
+    let state =
+        regions.directory.newest_state().filter(|state| state.is_complete()).unwrap_or_default();
     for region in &hosted {
-        take_step(region, node, directory, &state, &reports);
+        take_step(region, node, regions, &state, &reports);
     }
-    let splits = known_splits(directory, &state, &reports, &hosted);
+    let splits = known_splits(regions, &state, &reports, &hosted);
     // Calls must reach all regions even if nothing can be stored, so the round goes on after an error.
-    let stored = match learn_origins(node, directory, &state, &hosted) {
-        Ok(()) => update_file(node, directory, &state, &reports, &splits).await,
+    let stored = match learn_origins(node, regions, &state, &hosted) {
+        Ok(()) => update_file(node, regions, &state, &reports, &splits).await,
         Err(error) => Err(error),
     };
     let has_changed = matches!(stored, Ok(true));
     let mut result = stored.map(drop);
     for family in sharded_families(node) {
-        result = result.and(host_new_regions(node, directory, &family, &splits).await);
+        result = result.and(host_new_regions(node, regions, &family, &splits).await);
     }
-    let file = directory.regions.file();
+    let file = regions.file();
     for region in &hosted {
-        let wanted_generation = region.wanted_replica(directory).map(|wanted| wanted.generation);
+        let wanted_generation = region.wanted_replica(regions).map(|wanted| wanted.generation);
         let running_generation = region.replica().map(|replica| replica.id.generation);
         if wanted_generation != running_generation {
             let region = Arc::clone(region);
-            result = result.and(on_actor(node, move |actor| actor.update_replica(&region)).await);
+            let regions = Arc::clone(regions);
+            let updated =
+                on_actor(node, move |actor| actor.update_replica(&regions, &region)).await;
+            result = result.and(updated);
         }
         if file.splits.deleted.contains(&region.id) {
-            lock(&directory.regions.hosted).remove(&region.id);
+            lock(&regions.hosted).remove(&region.id);
             node.groups.stop(&region.group.name);
         }
         // If this node leads the region, it runs any split or merge that takes keys from it.
-        hand_over::start(region, node, directory, &state);
+        hand_over::start(region, node, regions, &state);
     }
     if has_changed {
         result = result.and(release_unhosted_replicas(node, file).await);
-        remove_deleted_replicas(node, directory).await;
+        remove_deleted_replicas(node, regions).await;
         remove_unused_seeds(node, &state).await;
     }
-    let commands = registrations(node, directory, &state, &hosted);
-    result.and(directory.change_regions(commands).await)
+    let commands = registrations(node, regions, &state, &hosted);
+    result.and(regions.change_regions(commands).await)
 }
 
 /// Returns all splits that this node knows of. While the directory has no majority, a region may be
 /// known only from its leader's report, or from the log of the region that hands keys over to it.
 fn known_splits(
-    directory: &LocalDirectory,
+    regions: &Regions,
     state: &Directory,
     reports: &Reports,
     hosted: &[Arc<HostedRegion>],
 ) -> Splits {
-    let mut splits = directory.regions.file().splits.clone();
+    let mut splits = regions.file().splits.clone();
     splits.add(&Splits::of_map(state.regions()));
     for led in reports.values().flat_map(|report| report.led.values()) {
         if let Some((_, owner)) = &led.owned {
@@ -141,7 +144,7 @@ fn known_splits(
 /// without them. A group is skipped if the map shows that this node has no such replica.
 fn learn_origins(
     node: &Shared,
-    directory: &LocalDirectory,
+    regions: &Regions,
     state: &Directory,
     hosted: &[Arc<HostedRegion>],
 ) -> Result {
@@ -157,7 +160,7 @@ fn learn_origins(
             origins.insert(root.id, origin.clone());
         }
     }
-    directory.learn(origins).map_err(disk_error)
+    regions.directory.learn(origins).map_err(disk_error)
 }
 
 fn disk_error(error: std::io::Error) -> Error {
@@ -184,12 +187,11 @@ fn can_place(family: &ShardedFamily, state: &Directory, reports: &Reports) -> bo
 /// back.
 async fn update_file(
     node: &Shared,
-    directory: &Arc<LocalDirectory>,
+    regions: &Arc<Regions>,
     state: &Directory,
     reports: &Reports,
     splits: &Splits,
 ) -> Result<bool> {
-    let regions = &directory.regions;
     let mut file = RegionFile::clone(&regions.file());
     let families = sharded_families(node);
     file.splits.clone_from(splits);
@@ -203,12 +205,12 @@ async fn update_file(
     if !has_changed {
         return Ok(false);
     }
-    let writer = Arc::clone(directory);
+    let writer = Arc::clone(regions);
     let write = move || {
-        file.write(&writer.regions.data)?;
+        file.write(&writer.data)?;
         // With this mark in the identity file, the node refuses to start without `regions.json`.
-        if !writer.store.read().has_regions() {
-            writer.store.change(|identity| identity.set_has_regions())?;
+        if !writer.directory.store.read().has_regions() {
+            writer.directory.store.change(|identity| identity.set_has_regions())?;
         }
         Ok(Arc::new(file))
     };
@@ -244,9 +246,9 @@ async fn release_unhosted_replicas(node: &Shared, file: Arc<RegionFile>) -> Resu
 }
 
 /// Removes the files of deleted replicas. Their space refills the reserve, if that was used.
-async fn remove_deleted_replicas(node: &Shared, directory: &LocalDirectory) {
-    let file = directory.regions.file();
-    let data = directory.regions.data.clone();
+async fn remove_deleted_replicas(node: &Shared, regions: &Regions) {
+    let file = regions.file();
+    let data = regions.data.clone();
     let remove = move || {
         file.remove_deleted(&data);
         RegionFile::keep_reserve(&data);
@@ -277,7 +279,7 @@ pub(in crate::node) async fn remove_unused_seeds(node: &Shared, state: &Director
 fn take_step(
     region: &Arc<HostedRegion>,
     node: &Shared,
-    directory: &Arc<LocalDirectory>,
+    regions: &Arc<Regions>,
     state: &Directory,
     reports: &Reports,
 ) {
@@ -303,7 +305,7 @@ fn take_step(
     local.is_stepping = true;
 
     let region = Arc::clone(region);
-    let directory = Arc::clone(directory);
+    let regions = Arc::clone(regions);
     let backup_pause = Arc::clone(&node.backup_peers.pause);
     runtime::spawn(async move {
         // No step begins while a backup looks for a consistent cut of all groups.
@@ -312,7 +314,7 @@ fn take_step(
         // replicas that the map drops.
         let attempt = async {
             region.group.admin(request, None).await?;
-            directory.change_regions(Vec::from_iter(map_command)).await
+            regions.change_regions(Vec::from_iter(map_command)).await
         };
         let obstacle = attempt.await.err().map(|error| error.message().to_owned());
         if obstacle.is_some() {
@@ -321,6 +323,6 @@ fn take_step(
         let mut local = lock(&region.state);
         local.is_stepping = false;
         local.obstacle = obstacle;
-        directory.regions.wake();
+        regions.wake();
     });
 }

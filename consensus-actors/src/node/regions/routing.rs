@@ -28,10 +28,7 @@ use crate::{
         region::{NO_ROLE, ShardedFamily, node_of},
     },
     net::transport::{GroupReceiver, Item, Kind},
-    node::{
-        Shared, directory::LocalDirectory, peer_questions::answering_peers,
-        settings::PROGRAM_RELEASE,
-    },
+    node::{Shared, peer_questions::answering_peers, settings::PROGRAM_RELEASE},
 };
 
 /// When an unchanged report is sent again, since it may have been lost.
@@ -54,22 +51,22 @@ pub(super) fn address() -> GroupId {
 }
 
 /// Receives reports. The reference is weak, because the node holds its receivers.
-pub(super) struct ReportInput(pub(super) Weak<LocalDirectory>);
+pub(super) struct ReportInput(pub(super) Weak<Regions>);
 
 impl GroupReceiver for ReportInput {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let Some(directory) = self.0.upgrade() else { return Ok(()) };
+        let Some(regions) = self.0.upgrade() else { return Ok(()) };
         // Each report replaces the one before it.
         let Some(latest) = items.last() else { return Ok(()) };
         let report = read_value(&latest.bytes).map_err(|_| DecodeError::Invalid("report"))?;
-        directory.regions.store_report(from, report);
+        regions.store_report(from, report);
         Ok(())
     }
 
     fn set_presence(&self, peer: NodeId, _: bool) {
-        if let Some(directory) = self.0.upgrade() {
-            lock(&directory.regions.exchange).informed.remove(&peer);
-            directory.regions.wake();
+        if let Some(regions) = self.0.upgrade() {
+            lock(&regions.exchange).informed.remove(&peer);
+            regions.wake();
         }
     }
 }
@@ -114,16 +111,15 @@ impl Regions {
 /// Builds this node's report in each round, and sends it if it is due. From the reports of all
 /// nodes it then tells each region where to forward calls, and which releases the peers run. The
 /// routers learn which region has which keys from both the reports and the directory's map.
-pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let regions = &directory.regions;
+pub(super) async fn run(node: Arc<Shared>, regions: Arc<Regions>) {
     let mut changes = regions.changes.subscribe();
     let mut releases = KnownReleases::default();
     let mut sent = Report::default();
     let mut sent_at = Instant::now();
     loop {
         let hosted = regions.all();
-        let mut report = report_of_node(&node, regions);
-        report.directory_index = directory.newest().map_or(0, |(index, _)| index);
+        let mut report = report_of_node(&node, &regions);
+        report.directory_index = regions.directory.newest().map_or(0, |(index, _)| index);
         // Whether the report will soon change without waking this task, which must then poll.
         let mut changes_soon = false;
         for region in &hosted {
@@ -151,7 +147,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         for region in &hosted {
             region.route(&reports, leaders.get(&region.id).copied());
         }
-        let state = directory.newest_state().unwrap_or_default();
+        let state = regions.directory.newest_state().unwrap_or_default();
         for region in &hosted {
             region.learn_span(state.regions());
         }

@@ -8,12 +8,8 @@ use std::{
 use consensus_core::{Index, sorted::SortedSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HostedRegion, IDLE_PAUSE, Measured};
-use crate::{
-    base::sync::lock,
-    config::table::JOURNAL_SEGMENT,
-    node::{Shared, directory::LocalDirectory},
-};
+use super::{HostedRegion, IDLE_PAUSE, Measured, Regions};
+use crate::{base::sync::lock, config::table::JOURNAL_SEGMENT, node::Shared};
 
 /// The task pauses for so many times as long as it has measured.
 const PAUSE_FACTOR: u32 = 20;
@@ -24,12 +20,12 @@ const STEP_TIME_MAX: Duration = Duration::from_secs(5);
 /// Keeps the measurements of the regions that this node leads current. They go into its report,
 /// from which the driver decides on splits, merges and moves. Each round also lets idle regions
 /// free memory, and adapts the journal's limit to the size of the snapshots.
-pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+pub(super) async fn run(node: Arc<Shared>, regions: Arc<Regions>) {
     let segment_bytes = node.settings.current().get(&JOURNAL_SEGMENT).0;
     let mut measured_regions = SortedSet::new();
     loop {
         let mut snapshot_bytes = 0;
-        for region in directory.regions.all() {
+        for region in regions.all() {
             let (status, applied) = region.group.log.status.read();
             snapshot_bytes += region.group.log.status.snapshot_bytes();
             if lock(&region.state).activity.becomes_idle(applied) {
@@ -52,14 +48,14 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
                 let former = lock(&region.state).measured.replace(measured);
                 // After a split or a merge, the driver waits for the size of the new span.
                 if former.map_or(0, |former| former.size.epoch) != epoch {
-                    directory.regions.wake();
+                    regions.wake();
                 }
             }
         }
         // The journal may grow to half the size of all snapshots before groups must make room.
         node.records.allow_segments((snapshot_bytes / 2).div_ceil(segment_bytes) as usize);
         // After a split or a merge, the old sizes are far off.
-        timeout(IDLE_PAUSE, directory.regions.spans_changed.notified()).await.ok();
+        timeout(IDLE_PAUSE, regions.spans_changed.notified()).await.ok();
     }
 }
 

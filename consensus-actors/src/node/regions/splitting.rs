@@ -117,15 +117,15 @@ pub(crate) async fn split_region(
     if key.is_some_and(|key| key.len() > STATE_KEY_BYTES_MAX) {
         return Err(refusal(format!("a key has {STATE_KEY_BYTES_MAX} bytes at most")));
     }
-    let (directory, state) = current_map(node).await?;
+    let (regions, state) = current_map(node).await?;
     let name = match key {
         Some(key) if node.catalog.is_family(name) => region_of(node, name, key).await?,
         Some(_) | None => name.to_owned(),
     };
     let map = state.regions();
-    let reports = directory.regions.reports(node);
+    let reports = regions.reports(node);
     let (region, span) = free_region(map, &name)?;
-    let Some(layout) = directory.regions.file().families.get(&region.family).copied() else {
+    let Some(layout) = regions.file().families.get(&region.family).copied() else {
         return Err(unknown_region(&name));
     };
     let at = match (key, layout) {
@@ -184,17 +184,17 @@ pub(crate) async fn merge_region(node: &Shared, name: &str) -> Result<HandOverSt
 async fn begin_hand_over(
     node: &Shared,
     before: &RegionMap,
-    regions: &[&str],
+    names: &[&str],
     command: Command,
 ) -> Result<HandOverState> {
-    let (directory, _) = current_map(node).await?;
-    let name = regions[0];
+    let (regions, _) = current_map(node).await?;
+    let name = names[0];
     // If a region has no leader, this fails before the map is changed.
-    for group in regions.iter().filter_map(|region| node.groups.find(region)) {
+    for group in names.iter().filter_map(|region| node.groups.find(region)) {
         group.read_index().await?;
     }
-    directory.change_regions(vec![command.clone()]).await?;
-    let after = directory.current_state().await?;
+    regions.change_regions(vec![command.clone()]).await?;
+    let after = regions.directory.current_state().await?;
     let Some(source) = after.regions().regions.get(&GroupId::named(name)) else {
         return Err(unknown_region(name));
     };
@@ -213,7 +213,7 @@ pub(crate) async fn await_hand_over(node: &Shared, name: &str, id: u64) -> Resul
     let group = GroupId::named(name);
     let answer = |done, effect| Ok(HandOverState { region: name.to_owned(), id, done, effect });
     loop {
-        let (directory, state) = current_map(node).await?;
+        let (regions, state) = current_map(node).await?;
         let map = state.regions();
         let Some(region) = map.regions.get(&group) else {
             if map.deleted.contains(&group) {
@@ -222,7 +222,8 @@ pub(crate) async fn await_hand_over(node: &Shared, name: &str, id: u64) -> Resul
             return Err(unknown_region(name));
         };
         // The next request to this node must see the result.
-        let is_known_here = directory
+        let is_known_here = regions
+            .directory
             .state()
             .is_some_and(|local| local.regions().regions.get(&group) == Some(region));
         let is_time_up = Instant::now() >= until;

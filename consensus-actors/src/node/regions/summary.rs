@@ -75,36 +75,39 @@ pub(crate) fn unknown_region(name: &str) -> Error {
 /// Operators see this list, and their moves and drains are checked against it. It asks no other
 /// node, so it works without a majority, but may be outdated.
 pub(crate) fn describe_regions(node: &Shared, only: Option<&str>) -> RegionList {
-    let Some(directory) = &node.directory else { return RegionList::default() };
-    let state = directory.newest_state().unwrap_or_default();
-    let reports = directory.regions.reports(node);
+    let Some(regions) = &node.regions else { return RegionList::default() };
+    let state = regions.directory.newest_state().unwrap_or_default();
+    let reports = regions.reports(node);
     let leaders = leaders(&reports);
     let settings = node.settings.current();
     let limits = SplitLimits {
-        bytes: directory.regions.split_bytes(&settings),
+        bytes: regions.split_bytes(&settings),
         calls: settings.get(&REGIONS_SPLIT_CALLS),
     };
     let is_wanted = |family: &ShardedFamily| only.is_none_or(|name| name == family.name);
 
-    let mut regions = Vec::new();
-    for region in directory.regions.all().iter().filter(|region| is_wanted(&region.family)) {
+    let mut rows = Vec::new();
+    for region in regions.all().iter().filter(|region| is_wanted(&region.family)) {
         let leader = leaders.get(&region.id).map(|(leader, _)| *leader);
-        regions.push(region.describe(&state, limits, leader));
+        rows.push(region.describe(&state, limits, leader));
     }
-    regions.sort_by_cached_key(|row| {
+    rows.sort_by_cached_key(|row| {
         // Shorter names come first, so that the roots are in the order of their numbers.
         let (root, _) = root_of(&row.name);
         (row.family.clone(), root.len(), root.to_owned(), !row.serves, row.span.clone())
     });
-    let nodes = describe_region_nodes(node, &regions, &state, &reports);
+    let nodes = describe_region_nodes(node, &rows, &state, &reports);
     let mut list = RegionList {
         paused: state.regions().is_paused,
-        lacks_directory: !directory.is_founded(),
-        lacks_directory_leader: directory.status().is_some_and(|status| status.leader.is_none())
+        lacks_directory: !regions.directory.is_founded(),
+        lacks_directory_leader: regions
+            .directory
+            .status()
+            .is_some_and(|status| status.leader.is_none())
             || !hears_majority(node),
         families: Vec::new(),
         nodes,
-        regions,
+        regions: rows,
     };
     let families = sharded_families(node).into_iter().filter(|family| is_wanted(family));
     list.families = families.map(|family| sum_up(node, &family, &list, &state, &reports)).collect();
@@ -193,15 +196,15 @@ fn sum_up(
 /// `only`. `None` lets the readiness check pass. Without `only`, regions that lack a leader count
 /// only if all do, and lagging replicas count only until the node has been ready once.
 pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Option<String> {
-    let directory = node.directory.as_ref()?;
-    let mut needed = directory.regions.all();
-    let reports = directory.regions.reports(node);
+    let regions = node.regions.as_ref()?;
+    let mut needed = regions.all();
+    let reports = regions.reports(node);
     if let Some(name) = only {
         needed.retain(|region| name == region.family.name || name == region.group.name);
     }
     needed.retain(|region| region.group.is_routed());
     // A family that is new to a running cluster begins when all nodes are updated.
-    let is_new_cluster = directory.is_new && !directory.founders.is_empty();
+    let is_new_cluster = regions.directory.is_new && !regions.directory.founders.is_empty();
     let awaits_new_families = is_new_cluster || only.is_some();
     needed.retain(|region| {
         region.family.is_placed() || (!region.group.has_replica() && awaits_new_families)
@@ -222,7 +225,7 @@ pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Opti
         led.voters.contains(&replica.id.member()) && !region.group.log.status.has_caught_up()
     });
     // Elections come and go in single regions. They must not take a node out of service.
-    let must_catch_up = only.is_some() || !directory.regions.was_ready.load(Relaxed);
+    let must_catch_up = only.is_some() || !regions.was_ready.load(Relaxed);
     if let Some(first) = behind.next()
         && must_catch_up
     {
@@ -234,7 +237,7 @@ pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Opti
     }
     let has_checked_all = only.is_none() && !needed.is_empty() && !node.catalog.is_starting();
     if has_checked_all {
-        directory.regions.was_ready.store(true, Relaxed);
+        regions.was_ready.store(true, Relaxed);
     }
     None
 }

@@ -10,18 +10,19 @@ use crate::{
     base::runtime,
     net::transport::{GroupReceiver, Item, ReplyTo},
     node::{
-        Shared,
-        backup::{
-            copies::{mark_here, serve_copies},
-            entries, last_backup,
-        },
-        directory::upkeep,
-        erasure,
+        Shared, directory_upkeep,
         health::{diagnosis, open_transactions::transactions_for_peer, overview::own_overview},
         hosting::quorums,
-        membership::{approvals::has_approved, survey},
+        operations::{
+            backup::{
+                copies::{mark_here, serve_copies},
+                entries, last_backup,
+            },
+            erasure,
+            membership::{approvals::has_approved, survey},
+            repair,
+        },
         peer_questions::Question,
-        repair,
     },
 };
 
@@ -30,7 +31,7 @@ const QUESTIONS_MAX: usize = 1_024;
 
 async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyTo) {
     match question {
-        Question::Origins(groups) => reply_to.send(&upkeep::origins(&node, &groups)),
+        Question::Origins(groups) => reply_to.send(&directory_upkeep::origins(&node, &groups)),
         Question::Decide { name, value } => {
             reply_to.send(&node.acceptors.decide_for_peer(name, value).await);
         }

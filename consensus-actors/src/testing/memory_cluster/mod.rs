@@ -269,6 +269,7 @@ fn node_deps(
         security: Arc::default(),
         seed: None,
         directory: None,
+        regions: None,
         earlier_groups: Vec::new(),
         data: None,
         has_crashed: false,

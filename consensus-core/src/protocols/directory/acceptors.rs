@@ -178,8 +178,7 @@ impl Acceptors {
             let fast_quorum = Quorums::usual(&self.members).accept(Kind::Fast);
             outside = outside.max(2 * (acceptors - fast_quorum));
         }
-        let needed = outside + 1;
-        needed
+        outside + 1
     }
 
     /// Ends the present set, and makes `next` the acceptors of a new one. Each value that the

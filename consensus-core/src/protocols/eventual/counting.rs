@@ -280,7 +280,6 @@ pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -
                     matches!(item, CountItem::Run { start, .. }
                         if reset.part_of(dot.writer, *start).is_some())
                 });
-                let is_needed = is_needed;
                 match stability.has(dot) {
                     true if !is_needed => dropped.push(dot),
                     true | false => is_pending |= !is_needed,

@@ -332,9 +332,7 @@ impl Replica {
     /// Returns whether this replica counts for quorums.
     pub(crate) fn is_counted(&self) -> bool {
         let Progress { view, copied_in, .. } = &self.progress;
-        let has_copied = |since: &u64| copied_in >= since;
-        let since = view.voters.get(&self.config.node);
-        since.is_some_and(|since| has_copied(since))
+        view.voters.get(&self.config.node).is_some_and(|since| copied_in >= since)
     }
 
     /// Returns whether a known bug is put back that shows only while a peer is down.

@@ -68,8 +68,7 @@ impl State {
         }
         let present = self.config.keyring();
         let history = self.config.history();
-        let next = next_keyring(history, present);
-        next
+        next_keyring(history, present)
     }
 
     /// Takes the keys that the node's owner has put in place of the former ones.

@@ -85,14 +85,13 @@ pub(crate) struct HostSettings {
 
 impl HostSettings {
     fn snapshot_disk(&self, environment: &Environment) -> SnapshotDisk {
-        let snapshot_disk = SnapshotDisk::new(
+        SnapshotDisk::new(
             self.seed,
             self.node.number(),
             self.group,
             environment.snapshots,
             environment.faults,
-        );
-        snapshot_disk
+        )
     }
 
     /// Makes the replica before its first command.

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use super::{
+    disk::key_rows::KeyRows,
     key_log::{KeyLog, Record},
-    key_rows::KeyRows,
 };
 use crate::base::time::WallTime;
 

@@ -26,8 +26,8 @@ use smallvec::SmallVec;
 
 use super::{
     Rejection, Reply,
+    disk::key_rows::{KeyRows, KeySummary},
     key_log::Record,
-    key_rows::{KeyRows, KeySummary},
     key_table::{FoundRecord, KeyTable},
 };
 use crate::{

@@ -19,6 +19,7 @@ mod batch;
 mod claims;
 mod commands;
 mod commuting;
+pub(crate) mod disk;
 mod effect_commands;
 mod effect_queries;
 mod envelope;
@@ -27,7 +28,6 @@ mod group_command;
 pub(crate) mod inspection;
 pub(crate) mod invariants;
 mod key_log;
-mod key_rows;
 mod key_table;
 pub(crate) mod keyed_commands;
 mod keys;
@@ -43,7 +43,6 @@ mod sessions;
 mod size;
 mod size_sample;
 mod spans;
-pub(crate) mod stored;
 mod transaction_keys;
 mod transactions;
 mod typed;
@@ -59,6 +58,8 @@ use bytes::Bytes;
 #[doc(hidden)]
 pub use commuting::marked;
 pub(crate) use commuting::{commuting_key, is_marked, key_hash};
+#[doc(hidden)]
+pub use disk::StoredStates;
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK};
 pub use group_command::GroupCommand;
@@ -78,8 +79,6 @@ pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
 pub use size::Size;
 #[doc(hidden)]
 pub use spans::with_key_of;
-#[doc(hidden)]
-pub use stored::StoredStates;
 #[doc(hidden)]
 pub use undo::{Spare, Step as CommandStep, Steps};
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};

@@ -19,11 +19,9 @@ use crate::{
         runtime::spawn_on,
     },
     node::{
-        backup::{
-            follow::{Request, Wanted},
-            last_backup::Stored,
-        },
-        seed::format::{Part, Reader},
+        data_directory::seed::format::{Part, Reader},
+        operations::backup::follow::{Request, Wanted},
+        peer_questions::Stored,
     },
     surroundings::Surroundings,
 };

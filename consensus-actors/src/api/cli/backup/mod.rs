@@ -39,15 +39,13 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     node::{
-        backup::{
-            last_backup::Stored,
-            restore::{Contents, check, restore},
-        },
-        seed::{
+        data_directory::seed::{
             FileWriter, check_parts,
             format::{Part, Reader},
             write_all_parts,
         },
+        operations::backup::restore::{Contents, check, restore},
+        peer_questions::Stored,
     },
     storage::operator_files::{SECRET, exit_without_drafts, write_atomically},
     surroundings::Surroundings,

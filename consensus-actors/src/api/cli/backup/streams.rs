@@ -11,7 +11,8 @@ use std::{
 };
 
 use crate::{
-    api::cli::progress::Ticker, node::seed::format::Reader, storage::operator_files::follow_links,
+    api::cli::progress::Ticker, node::data_directory::seed::format::Reader,
+    storage::operator_files::follow_links,
 };
 
 /// The name of standard input and output.

@@ -11,15 +11,19 @@ use std::{
 use crate::{
     api::cli::{options::Dev, serve},
     base::error::{Code, Error, Result},
+    config,
     config::{
-        self, Flag, Key, Layers, Settings, Sources,
+        Flag, Key, Layers, Settings, Sources,
         constants::NODES_MIN,
         table::{
             ADVERTISE, CLUSTER, DATA, HTTP, ID, JOIN, KEYS, LISTEN, PEERS, PUBLIC_HTTP, STORAGE,
             TABLE,
         },
     },
-    node::{data_directory::identity_file::IdentityFile, lifecycle::preflight, seed::Seed},
+    node::{
+        data_directory::{identity_file::IdentityFile, seed::Seed},
+        lifecycle::preflight,
+    },
     surroundings::DiskPath,
 };
 

@@ -38,7 +38,7 @@ use crate::{
         timestamp::format_time,
     },
     group::hosted::HostedType,
-    node::backup::export::{BackupExport, Moment},
+    node::operations::backup::export::{BackupExport, Moment},
     storage::operator_files::{SECRET, write_atomically},
     surroundings::Surroundings,
 };

@@ -16,7 +16,7 @@ use super::{
     service::Service,
 };
 use crate::{
-    node::{membership::request::MemberRole, regions::summary::describe_regions},
+    node::{operations::membership::request::MemberRole, regions::summary::describe_regions},
     testing::virtual_time::{
         faults::{Cluster, Outage},
         network::PartitionMode,

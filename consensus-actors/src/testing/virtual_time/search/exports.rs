@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     group::hosted::HostedType,
-    node::{backup::export::BackupExport, seed::format::Reader},
+    node::{data_directory::seed::format::Reader, operations::backup::export::BackupExport},
     replicated::{export::read_states, scan::ScanPlan},
 };
 

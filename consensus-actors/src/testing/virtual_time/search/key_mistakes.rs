@@ -23,9 +23,11 @@ use crate::{
     config::protocols::Protocol,
     net::keys::Keys,
     node::{
-        backup::recover::Survivor,
         health::readiness::unready_reason,
-        membership::{approvals, changes, request::MembershipRequest},
+        operations::{
+            backup::recover::Survivor,
+            membership::{approvals, changes, request::MembershipRequest},
+        },
     },
     testing::virtual_time::{faults::Cluster, machines::DATA, network::address, random::Random},
 };

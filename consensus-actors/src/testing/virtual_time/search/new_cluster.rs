@@ -18,11 +18,11 @@ use crate::{
         sharding::{Sharding, family_of},
     },
     node::{
-        backup::{
+        data_directory::seed::{Seed, format::Reader},
+        operations::backup::{
             recover::{Recovery, Survivor},
             restore,
         },
-        seed::{Seed, format::Reader},
     },
     surroundings::Surroundings,
     testing::virtual_time::{

@@ -23,20 +23,24 @@ use super::{
 use crate::{
     answers::{Change, RegionRow},
     config::{protocols::Protocol, sharding::Sharding},
+    node,
     node::{
-        self, Shared,
-        backup::save,
+        Shared,
+        data_directory::seed::format::{Part, Reader, Writer},
         health::{open_transactions::open_transactions, overview::overview},
-        membership::{
-            changes,
-            request::{MemberRole, MembershipRequest},
+        operations::{
+            backup::save,
+            membership::{
+                changes,
+                request::{MemberRole, MembershipRequest},
+            },
         },
         regions::{
-            drain_and_move::{self, end_drain, has_placed_family, move_replica, pause_driver},
+            drain_and_move,
+            drain_and_move::{end_drain, has_placed_family, move_replica, pause_driver},
             splitting::{merge_region, split_region},
             summary::describe_regions,
         },
-        seed::format::{Part, Reader, Writer},
     },
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},

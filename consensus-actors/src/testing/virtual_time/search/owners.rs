@@ -11,7 +11,7 @@ use super::{
 use crate::{
     base::error::Code,
     net::keys::{Keys, key_in_process},
-    node::membership::approvals,
+    node::operations::membership::approvals,
     testing::virtual_time::faults::Cluster,
 };
 

@@ -13,7 +13,7 @@ use crate::{
     config::sharding::Sharding,
     node::{
         directory::is_pending,
-        membership::{
+        operations::membership::{
             changes,
             request::{MemberRole, MembershipRequest},
         },

@@ -53,8 +53,7 @@ impl Config {
     /// acceptors have answered. The number grows with `answers`.
     fn choosable_from(&self, answers: usize) -> usize {
         let all = self.acceptors().voters().len();
-        let needed = (answers + self.quorums().accept(Kind::Fast)).saturating_sub(all).max(1);
-        needed
+        (answers + self.quorums().accept(Kind::Fast)).saturating_sub(all).max(1)
     }
 
     /// Tells whether these votes show that no value of the fast round can be chosen any more: a

@@ -23,12 +23,11 @@ use crate::{
     base::error::Result,
     group::hosted::HostedType,
     node::{
-        backup::{
-            export::BackupExport,
-            follow::{self, Request},
-            last_backup::{Stored, record_everywhere},
+        data_directory::seed::format::Part,
+        operations::backup::{
+            export::BackupExport, follow, follow::Request, last_backup::record_everywhere,
         },
-        seed::format::Part,
+        peer_questions::Stored,
     },
     surroundings::Surroundings,
     testing::virtual_time::{

@@ -27,7 +27,7 @@ use crate::{
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         Shared,
-        erasure::{ErasureScope, advance},
+        operations::erasure::{ErasureScope, advance},
         regions::splitting::split_region,
     },
     surroundings::DiskPath,

@@ -15,8 +15,7 @@ use crate::{
     },
     config::{protocols::Protocol, sharding::Sharding},
     node::{
-        erasure::ErasureScope,
-        membership::request::MemberRole,
+        operations::{erasure::ErasureScope, membership::request::MemberRole},
         regions::splitting::{merge_region, split_region},
     },
     testing::virtual_time::{
@@ -319,5 +318,5 @@ macro_rules! scenarios_find_bugs {
 scenarios_find_bugs! {
     old_snapshot_is_found: SnapshotsKept in values_are_erased;
     old_journal_is_found: JournalKept in values_are_erased;
-    free_pages_are_found: FreePagesKept in rows_are_erased;
+    free_pages_are_found: RowsNotRewritten in rows_are_erased;
 }

@@ -10,10 +10,12 @@ use tokio::time::{sleep, timeout};
 use crate::{
     node::{
         Shared,
-        backup::save,
-        membership::{
-            changes,
-            request::{MemberRole, MembershipRequest},
+        operations::{
+            backup::save,
+            membership::{
+                changes,
+                request::{MemberRole, MembershipRequest},
+            },
         },
     },
     testing::virtual_time::{

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::{Stage, run};
 use crate::{
     base::sync::lock,
-    node::membership::request::MemberRole,
+    node::operations::membership::request::MemberRole,
     testing::virtual_time::search::{
         desks::Desks, operator::Operator, plan::Plan, rest::within, service::Service,
     },

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     config::protocols::Protocol,
-    node::backup::recover::{Recovery, Survivor},
+    node::operations::backup::recover::{Recovery, Survivor},
     testing::{
         simulator::disk::TestDisk,
         virtual_time::{

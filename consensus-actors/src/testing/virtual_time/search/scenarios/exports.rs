@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::{play, run};
 use crate::{
     config::sharding::Sharding,
-    node::seed::{
+    node::data_directory::seed::{
         format::{Part, Reader},
         write_all_parts,
     },

@@ -16,7 +16,7 @@ use crate::{
     node::{
         Shared,
         health::{diagnosis, status::describe_node},
-        membership::{
+        operations::membership::{
             changes,
             request::{MemberRole, MembershipRequest},
         },

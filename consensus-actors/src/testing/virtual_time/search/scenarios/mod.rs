@@ -33,8 +33,7 @@ mod updates;
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use consensus_core::Outcome;
-use consensus_core::replica::FRAMEWORK_VERSION;
+use consensus_core::{Outcome, replica::FRAMEWORK_VERSION};
 use tokio::time::sleep;
 use tracing::Level;
 
@@ -43,8 +42,7 @@ use super::{
     on_disk,
     operator::Operator,
     plan::{OLDER_FRAMEWORK, Plan},
-    program::EPAXOS_GROUP,
-    program::{LEDGER, Ledger},
+    program::{EPAXOS_GROUP, LEDGER, Ledger},
     rest::{self, eventually},
     runner::run_script,
     service::{Service, node_id, zone_of},
@@ -56,7 +54,7 @@ use crate::{
         sharding::{Sharding, group_of},
     },
     node::{
-        membership::{
+        operations::membership::{
             changes,
             request::{MemberRole, MembershipRequest},
         },

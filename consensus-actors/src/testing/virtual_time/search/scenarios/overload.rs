@@ -8,7 +8,7 @@ use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::protocols::Protocol,
-    node::membership::request::MembershipRequest,
+    node::operations::membership::request::MembershipRequest,
     testing::virtual_time::{
         random::Random,
         search::{

@@ -23,7 +23,7 @@ use crate::{
         Keys,
         files::{PUBLIC_FILE, read_keyrings},
     },
-    node::membership::approvals,
+    node::operations::membership::approvals,
     replicated::client::Client,
     testing::virtual_time::{
         faults::Cluster,

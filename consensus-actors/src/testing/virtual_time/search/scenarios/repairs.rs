@@ -13,7 +13,7 @@ use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::{protocols::Protocol, sharding::Sharding},
-    node::repair::check_whole_family,
+    node::operations::repair::check_whole_family,
     testing::virtual_time::search::{
         divergence::{check_repair, compare, groups, query_replica, repair, send, split, update},
         meters::{DRIFTER, METERS, ODD_NODE, operation},

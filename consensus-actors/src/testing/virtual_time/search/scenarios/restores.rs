@@ -12,7 +12,10 @@ use super::{
 use crate::{
     config::protocols::Protocol,
     group::calls::call::Call,
-    node::{backup::restore::restore, membership::request::MemberRole, seed::format::Reader},
+    node::{
+        data_directory::seed::format::Reader,
+        operations::{backup::restore::restore, membership::request::MemberRole},
+    },
     replicated::client::Client,
     testing::virtual_time::{
         Inspect,

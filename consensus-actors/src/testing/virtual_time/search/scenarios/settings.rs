@@ -11,7 +11,7 @@ use crate::{
     config::protocols::Protocol,
     node::{
         health::diagnosis,
-        membership::request::{MemberRole, MembershipRequest},
+        operations::membership::request::{MemberRole, MembershipRequest},
     },
     testing::virtual_time::search::{
         mistakes::settings::{WrongSetting, restart_with, split},

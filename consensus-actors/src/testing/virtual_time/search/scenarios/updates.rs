@@ -19,7 +19,7 @@ use crate::{
     config::protocols::Protocol,
     node::{
         health::diagnosis,
-        membership::{changes, request::MembershipRequest},
+        operations::membership::{changes, request::MembershipRequest},
     },
     testing::virtual_time::{
         faults::Cluster,

@@ -27,9 +27,10 @@ use super::{
 use crate::{
     base::{error::Result, sync::lock},
     config::{protocols::Protocol, sharding::Sharding},
-    node::{Shared, erasure::ErasureScope, regions::splitting::split_region},
+    node::{Shared, operations::erasure::ErasureScope, regions::splitting::split_region},
     testing::virtual_time::{faults::end_all_faults, platform::spawn, random::Random},
-    workflow::{self, Receipt, Status},
+    workflow,
+    workflow::{Receipt, Status},
 };
 
 const STORM: Duration = Duration::from_secs(16);

@@ -1,0 +1,13 @@
+//! What an operator does to the whole cluster. Each operation is driven by the node that was asked.
+
+// Lists and changes the members.
+pub(crate) mod membership;
+
+// Saves, restores and recovers a cluster.
+pub(crate) mod backup;
+
+// Compares the replicas of a group, and repairs those that differ.
+pub(crate) mod repair;
+
+// Removes deleted values from the files of all nodes.
+pub(crate) mod erasure;

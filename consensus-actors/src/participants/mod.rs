@@ -1,4 +1,0 @@
-//! Databases as participants of transactions.
-
-#[cfg(feature = "postgres")]
-pub mod postgres;
