@@ -6,6 +6,7 @@
 pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 pub use crate::{
     base::{
+        backoff::{Backoff, Pauses},
         gate::{Demand, Ending, Gate, Permit, Turn},
         invariant::{Checked, Violation, assert_holds, require},
         panics::panic_message,

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use consensus_core::internal::Backoff;
 use futures_util::{FutureExt, future::LocalBoxFuture};
 use tokio::{
     sync::mpsc,
@@ -23,10 +24,7 @@ use super::{
     retention,
 };
 use crate::{
-    base::{
-        backoff::Backoff,
-        error::{Code, Error, Result},
-    },
+    base::error::{Code, Error, Result},
     group::write_pause::INTERVAL_FACTOR,
     node::{
         data_directory::seed::format::Part, operations::backup::follow::Request,
@@ -293,7 +291,7 @@ impl Archiver {
         job: impl Fn(&Archive) -> io::Result<T> + Send + Sync + 'static,
     ) -> T {
         let job = Arc::new(job);
-        let mut pauses = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES.pauses();
         loop {
             let job = Arc::clone(&job);
             match self.with_archive(move |archive| job(archive)).await {

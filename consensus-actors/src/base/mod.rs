@@ -2,7 +2,7 @@
 
 pub(crate) mod abort;
 pub(crate) mod arguments;
-pub(crate) mod backoff;
+pub(crate) mod attempt;
 pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub(crate) mod duration;

@@ -136,7 +136,7 @@ impl Sender {
         let call = SinkCall { id: item_id(self.root, message), message: message.clone(), result };
         // If the handler is gone, `result` is dropped, which the next statement reports.
         sink.calls.send(call).ok();
-        handled.await.map_err(|_| Error::application("the handler has panicked"))?
+        handled.await.map_err(|_| Error::application("the handler's thread has ended"))?
     }
 
     /// Checks that a command of `state` can be this group's reply. It comes before the call, since

@@ -84,7 +84,6 @@ use decisions::acceptor_sets::AcceptorSets;
 use extensions::{routes::RouteRegistry, sagas::SagaRegistry};
 use hosting::{group::Hosting, node_actor::NodeActor};
 use lifecycle::{signals, stop_switch::StopSwitch};
-use operations::backup::peers::BackupPeers;
 use settings::NodeSettings;
 
 /// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
@@ -106,11 +105,7 @@ pub(crate) struct Shared {
     pub(crate) identity: Identity,
     pub(crate) security: Arc<Security>,
     seed: Option<Arc<Seed>>,
-    backup_peers: Arc<BackupPeers>,
-    spool_files: operations::backup::spool_files::SpoolFiles,
-    last_backup: operations::backup::last_backup::LastBackup,
-    /// A random number that changes with each start.
-    process_id: u64,
+    backups: operations::backup::Backups,
     pub(crate) metrics: Metrics,
     pub(crate) request_gate: Arc<RequestGate>,
     pub(crate) network: Arc<Dialer>,

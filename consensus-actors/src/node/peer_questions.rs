@@ -8,6 +8,7 @@ use consensus_core::{
     transaction::TransactionId,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::time::sleep;
 
 use crate::{base::runtime, node::Shared};
 
@@ -165,4 +166,24 @@ pub(super) async fn ask_each<A: DeserializeOwned>(
         Some((peer, answer))
     };
     runtime::join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+/// Asks a question whose answer may take long. The wait also ends as soon as the peer is down.
+pub(super) async fn ask_while_up<A: DeserializeOwned>(
+    node: &Shared,
+    peer: NodeId,
+    question: &Question,
+    limit: Duration,
+) -> Option<A> {
+    const CHECK_EVERY: Duration = Duration::from_millis(50);
+    let lost = async {
+        while node.identity.is_up(peer) {
+            sleep(CHECK_EVERY).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = node.questions.ask_within(peer, question, limit) => answer,
+        () = lost => None,
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use consensus_core::saga::{AttemptOutcome, Call, Graph, Op};
-use tokio::{sync::broadcast, time::timeout};
+use tokio::sync::broadcast;
 
 use super::{
     coordinator::{Coordinator, Replied},
@@ -13,7 +13,10 @@ use super::{
     unknown::with_reason,
 };
 use crate::{
-    base::simulation::{Hooks, as_program, hooks},
+    base::{
+        attempt::run_attempt,
+        simulation::{Hooks, as_program, hooks},
+    },
     group::calls::source::Source,
     surroundings::Thread,
 };
@@ -65,27 +68,20 @@ pub(super) fn launch(
     let mut report = Report { coordinator, call, outcome: AttemptOutcome::Unknown, reason: None };
     let attempt = async move {
         let key = report.call.key;
-        // The step has a task of its own, so that its panic does not end this task.
         let work = with_reason(registered.definition.run(input, cx, output));
-        let mut work =
-            crate::base::runtime::spawn_users(as_program("saga", Source::Step.scope(work)));
         tokio::select! {
             biased;
-            ended = timeout(limit, &mut work) => match ended {
-                Ok(Ok((outcome, reason))) => {
+            ended = run_attempt(Source::Step.scope(work), limit) => match ended {
+                Ok((outcome, reason)) => {
                     let is_unknown = outcome == AttemptOutcome::Unknown;
                     let reason = || reason.unwrap_or_else(|| "it returned no reason".to_owned());
                     report.outcome = outcome;
                     report.reason = is_unknown.then(reason);
                 }
-                Ok(Err(error)) => report.reason = Some(format!("it panicked: {error}")),
-                Err(_) => {
-                    work.abort();
-                    report.reason = Some(format!("it timed out after {limit:?}"));
-                }
+                Err(interruption) => report.reason = Some(interruption.to_string()),
             },
             // The sender is dropped when the executor is replaced.
-            _ = executor.recv() => work.abort(),
+            _ = executor.recv() => {}
         }
         if let Some(reason) = &report.reason {
             let graph = registered.graph();

@@ -9,12 +9,15 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{Outcome, internal::yielding, transaction::TransactionId};
+use consensus_core::{
+    Outcome,
+    internal::{Backoff, yielding},
+    transaction::TransactionId,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::services::TransactionServices;
 use crate::base::{
-    backoff::Backoff,
     error::{Code, Error, Result},
     sync::lock,
 };
@@ -129,7 +132,7 @@ impl Drop for KeyedCall<'_> {
 }
 
 async fn await_attempt(services: &TransactionServices, id: TransactionId) {
-    let mut pauses = PAUSES;
+    let mut pauses = PAUSES.pauses();
     while makes_progress(services, id).await {
         sleep(pauses.next_pause()).await;
     }

@@ -1,21 +1,17 @@
 //! One attempt at an operation, and what follows if it fails.
 
 use std::{
-    any::Any,
     future::poll_fn,
-    panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
     sync::Arc,
-    task::Poll,
     time::Duration,
 };
 
 use bytes::Bytes;
-use consensus_core::{WallTime, saga::Retry};
+use consensus_core::{WallTime, internal::Backoff, saga::Retry};
 use futures_util::future::LocalBoxFuture;
 use humantime::format_duration;
 use sha2::{Digest, Sha256};
-use tokio::time::timeout;
 use twox_hash::XxHash3_64;
 
 #[cfg(test)]
@@ -27,18 +23,21 @@ use super::{
     threads::Pulse,
 };
 use crate::{
-    base::{arguments::RawArgument, duration::bounded, error::Result, known_bugs::mutant},
+    base::{
+        arguments::RawArgument,
+        attempt::{Interruption, run_attempt},
+        error::Result,
+        known_bugs::mutant,
+    },
     group::calls::{pending_call::CallSink, source::Source},
     surroundings::Surroundings,
 };
 
 /// The pauses after which a stuck run checks whether its cause is gone.
-const RECHECKS: Retry =
-    Retry { attempts_max: None, base: Duration::from_secs(2), cap: Duration::from_secs(120) };
+const RECHECKS: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
 
 /// The pauses before the next attempt at an operation that may have crashed its node.
-const AFTER_CRASHES: Retry =
-    Retry { attempts_max: None, base: Duration::from_secs(2), cap: Duration::from_secs(3_600) };
+const AFTER_CRASHES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(3_600));
 
 /// The task for which the function of a run is replayed.
 pub(super) struct Assignment {
@@ -64,7 +63,7 @@ impl Assignment {
 
     /// Returns the report for a cause that a new release may remove.
     pub(super) fn stuck_until_corrected(&self, error: &str) -> Report {
-        let pause = self.pause(&RECHECKS, self.task.attempts.times_stuck);
+        let pause = self.pause(RECHECKS, self.task.attempts.times_stuck);
         Report::Stuck { error: shortened(error), pause }
     }
 
@@ -72,7 +71,7 @@ impl Assignment {
     /// and costs no time. With each further one, the pause grows fourfold.
     pub(super) fn interrupted(&self) -> Report {
         let pause = match self.task.attempts.interruptions.checked_sub(1) {
-            Some(further) => self.pause(&AFTER_CRASHES, further.saturating_mul(2)),
+            Some(further) => self.pause(AFTER_CRASHES, further.saturating_mul(2)),
             None => Duration::ZERO,
         };
         Report::Interrupted { pause }
@@ -80,11 +79,9 @@ impl Assignment {
 
     /// Returns between half and all of the longest pause, so that runs which have failed together
     /// spread out.
-    fn pause(&self, retry: &Retry, earlier_failures: u32) -> Duration {
-        let attempt = earlier_failures.saturating_add(1);
-        let longest = retry.base.saturating_mul(2_u32.saturating_pow(earlier_failures));
+    fn pause(&self, backoff: Backoff, earlier_failures: u32) -> Duration {
         let drawn = XxHash3_64::oneshot_with_seed(self.sent_at.0, self.key.as_bytes());
-        longest.min(retry.cap) / 2 + retry.pause(attempt, drawn) / 2
+        backoff.pause(earlier_failures) / 2 + backoff.jittered(earlier_failures, drawn) / 2
     }
 
     pub(super) fn idempotency_key(&self, name: &str, occurrence: &Occurrence) -> String {
@@ -175,13 +172,7 @@ impl Action<'_> {
             Ok(assignment.task.interruption())
         } else {
             let step = StepCx { key, position, assignment: Rc::clone(assignment) };
-            let running =
-                Source::Sink.scope(run_code(code(step), &assignment.pulse, policy.time_limit));
-            let running = timeout(bounded(policy.time_limit), running);
-            running.await.unwrap_or_else(|_| {
-                let limit = format_duration(policy.time_limit);
-                Err(Setback::Passing(format!("the attempt exceeded its time limit of {limit}")))
-            })
+            Source::Sink.scope(run_code(code(step), &assignment.pulse, policy.time_limit)).await
         };
         let outcome = match attempted {
             Ok(outcome) => outcome,
@@ -211,7 +202,8 @@ impl Policy {
             );
             return Err(Report::Parked { error: shortened(&error), needs_force: false });
         }
-        let pause = assignment.pause(&self.retry, attempts.failures);
+        let pause =
+            assignment.pause(Backoff::new(self.retry.base, self.retry.cap), attempts.failures);
         Err(Report::Failed { error: shortened(error), pause })
     }
 }
@@ -228,19 +220,22 @@ pub(super) fn stored(encoded: Result<Bytes>) -> Attempted {
 
 /// A step may panic after its effect, so it must be repeated only as long as after any other failure.
 async fn run_code(
-    mut code: LocalBoxFuture<'_, Attempted>,
+    code: LocalBoxFuture<'_, Attempted>,
     pulse: &Pulse,
     time_limit: Duration,
 ) -> Attempted {
-    poll_fn(|cx| {
-        let poll = AssertUnwindSafe(|| code.as_mut().poll(cx));
-        let polled = pulse.poll_step(time_limit, || catch_unwind(poll));
-        polled.unwrap_or_else(|panic| Poll::Ready(Err(Setback::Passing(describe_panic(&*panic)))))
+    let mut attempt = std::pin::pin!(run_attempt(code, time_limit));
+    let watched = poll_fn(|cx| pulse.poll_step(time_limit, || attempt.as_mut().poll(cx)));
+    watched.await.unwrap_or_else(|interruption| {
+        Err(Setback::Passing(match interruption {
+            Interruption::Panicked(message) => describe_panic(&message),
+            Interruption::TimedOut(limit) => {
+                format!("the attempt exceeded its time limit of {}", format_duration(limit))
+            }
+        }))
     })
-    .await
 }
 
-pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
-    let text = consensus_core::internal::panic_message(panic);
-    format!("the code has panicked, so deploy a corrected release: {text}")
+pub(super) fn describe_panic(message: &str) -> String {
+    format!("the code has panicked, so deploy a corrected release: {message}")
 }

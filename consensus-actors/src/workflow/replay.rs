@@ -13,7 +13,7 @@ use std::{
     task::Poll,
 };
 
-use consensus_core::WallTime;
+use consensus_core::{WallTime, internal::panic_message};
 
 #[cfg(test)]
 use super::wrong;
@@ -235,7 +235,7 @@ pub(super) async fn drive(mut function: LocalFuture<Halt>, progress: &Progress) 
             (Err(panic), _) if panic.is::<ForbiddenCall>() => {
                 Poll::Ready(Halt::Fault(FOREIGN_AWAIT.to_owned()))
             }
-            (Err(panic), _) => Poll::Ready(Halt::Fault(describe_panic(&*panic))),
+            (Err(panic), _) => Poll::Ready(Halt::Fault(describe_panic(panic_message(&*panic)))),
             (Ok(_), Some(halt)) | (Ok(Poll::Ready(halt)), None) => Poll::Ready(halt),
             (Ok(Poll::Pending), None) if progress.is_attempting.get() => Poll::Pending,
             (Ok(Poll::Pending), None) => Poll::Ready(Halt::Fault(FOREIGN_AWAIT.to_owned())),

@@ -1,5 +1,6 @@
 //! Time, encodings and collections. Nothing here knows of groups.
 
+pub(crate) mod backoff;
 pub(crate) mod bug_switch;
 pub mod clocks;
 pub mod codec;

@@ -21,6 +21,7 @@ use rand_chacha::{
 
 use crate::{
     base::{
+        backoff::Backoff,
         codec::{
             Decode, DecodeError, Encode, put_bytes, put_u32, put_u64, take_bytes, take_u32,
             take_u64,
@@ -36,9 +37,8 @@ pub const WATCH: Duration = Duration::from_secs(1);
 /// How long the client ignores reports that name a leader which it could not reach.
 pub const FORGET: Duration = Duration::from_secs(1);
 
-/// The limits of the random pause before a new connection: the initial and the highest one. The
-/// limit doubles with each round through all addresses.
-pub const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The random pause before a new connection. Each round through all addresses counts as a failure.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// How many redirects in a row the client follows before it stays at a member and waits for news.
 const REDIRECTS_MAX: u32 = 3;
@@ -190,9 +190,7 @@ impl LeaderDiscovery {
         }
         let rounds = self.failures / u32::try_from(self.addresses(now).len().max(1)).unwrap_or(1);
         self.failures += 1;
-        let longest = BACKOFF.0.saturating_mul(2_u32.saturating_pow(rounds)).min(BACKOFF.1);
-        let micros = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX).max(1);
-        let pause = Duration::from_micros(self.jitter.next_u64() % micros);
+        let pause = BACKOFF.jittered(rounds, self.jitter.next_u64());
         self.stage = Stage::Paused { until: now + pause };
     }
 

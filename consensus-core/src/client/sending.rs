@@ -6,7 +6,10 @@ use bytes::Bytes;
 
 use super::{ATTEMPTS_MAX, Admin, Ask, CallId, Client, ClientEffect, Session, call::Call};
 use crate::{
-    base::time::{Time, WallTime},
+    base::{
+        backoff::Backoff,
+        time::{Time, WallTime},
+    },
     contract::membership::voters::NodeId,
     state::replica::SESSION_WINDOW,
 };
@@ -14,6 +17,9 @@ use crate::{
 /// The maximum size of a command that shares a buffer with others. One long call keeps the whole
 /// buffer in memory.
 const SHARED_BYTES_MAX: usize = 4 << 10;
+
+/// By how much lost attempts can lengthen the wait for an answer.
+const TIME_LIMIT_FACTOR_MAX: u32 = 32;
 
 /// The result for a call that was ready to be sent.
 enum SendDecision {
@@ -159,7 +165,8 @@ impl<W> Client<W> {
         // Only unanswered attempts extend the wait. A leader that answers, even with a refusal,
         // loses no requests.
         let lost = call.open.unanswered() - 1;
-        let time_limit = self.retry_times.retry_after * 2_u32.pow(lost.min(5));
+        let shortest = self.retry_times.retry_after;
+        let time_limit = Backoff::new(shortest, shortest * TIME_LIMIT_FACTOR_MAX).pause(lost);
         call.due = (!is_answer_certain).then_some(now + time_limit);
         call.sent += 1;
         call.first_target.get_or_insert(to);

@@ -1,4 +1,4 @@
-//! Which requests the leader takes into the log, and which wait for the end of a pause.
+//! Which requests the leader takes into the log.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::{
     client::{Ask, Failure, Request},
     contract::{
         error::SubmitError,
-        process::{Submission, Ticket},
+        process::Ticket,
     },
     state::{
         effects::{EffectCommand, sinks::INDIRECT_STARTS_FACTOR},
@@ -35,15 +35,13 @@ const TRANSACTION_BYTES_MAX: usize = 128 << 10;
 
 pub(super) struct Admission {
     keys_max: usize,
-    /// The entries that wait for a backup, for a repair, or until the lent state is back.
-    paused: Vec<Submission>,
     /// The unanswered requests that the handlers of sinks have made.
     pub(super) tickets_of_sinks: BTreeSet<Ticket>,
 }
 
 impl Admission {
     pub(super) fn new(keys_max: usize) -> Self {
-        Self { keys_max, paused: Vec::new(), tickets_of_sinks: BTreeSet::new() }
+        Self { keys_max, tickets_of_sinks: BTreeSet::new() }
     }
 
     /// Returns whether a request exceeds its limit. Transactions and effects have a higher one.
@@ -79,7 +77,10 @@ impl Admission {
             // The group is new, and is raised soon.
             return Err(SubmitError::NotLeader { leader: None });
         }
-        if !replica.knows_effects() || replica.is_outbox_full() || replica.has_backlog_of_runs() {
+        if !replica.versions().has_effects()
+            || replica.is_outbox_full()
+            || replica.has_backlog_of_runs()
+        {
             let request = EnvelopeRef::command(entry).unwrap_or_default();
             check_effects(replica, shares, &request, is_from_sink)?;
         }
@@ -87,26 +88,6 @@ impl Admission {
             return Err(SubmitError::TooManyKeys { limit: self.keys_max });
         }
         Ok(())
-    }
-
-    /// Returns whether an entry must wait for a backup. Transactions that have begun continue, so
-    /// that they end.
-    pub(super) fn must_pause(&self, is_paused: bool, entry: &Bytes) -> bool {
-        (is_paused || self.has_paused())
-            && matches!(GroupCommand::in_entry(entry), None | Some(GroupCommand::Effect(_)))
-            && EnvelopeRef::command(entry).is_some()
-    }
-
-    pub(super) fn pause(&mut self, entry: Submission) {
-        self.paused.push(entry);
-    }
-
-    pub(super) fn has_paused(&self) -> bool {
-        !self.paused.is_empty()
-    }
-
-    pub(super) fn take_paused(&mut self) -> Vec<Submission> {
-        std::mem::take(&mut self.paused)
     }
 }
 
@@ -182,18 +163,6 @@ impl<C, R> Server<C, R> {
             return Err(Failure::Rejected(Rejection::Malformed));
         }
         Ok(commands)
-    }
-
-    /// Admits the paused entries once they may go on. While the state is lent, another leader may
-    /// take them.
-    pub(super) fn resume_paused(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if self.is_lent() {
-            self.refer_to_leader(now, out);
-        } else if self.admission.has_paused() && !now.node.is_paused() {
-            for entry in self.admission.take_paused() {
-                self.admit(now, entry, out);
-            }
-        }
     }
 }
 

@@ -132,7 +132,7 @@ impl Config {
         if let Some(bug) = self.bug {
             replica.set_bugs(crate::base::bug_switch::Bugs::only(bug));
         }
-        replica.observation = self.observer.map(Observation::new);
+        replica.local.observation = self.observer.map(Observation::new);
     }
 }
 

@@ -38,6 +38,7 @@ mod stopped;
 mod tenants;
 pub(crate) mod tickets;
 mod timers;
+mod waiting;
 
 use std::{mem, time::Duration, vec::IntoIter};
 
@@ -103,6 +104,7 @@ pub struct Server<C, R> {
     backlog: Backlog,
     decoded: DecodedCommands,
     admission: Admission,
+    waiting: waiting::Waiting,
     reads: Reads,
     stamps: Stamps,
     releases: MemberReleases,
@@ -164,6 +166,7 @@ impl<C, R> Server<C, R> {
             backlog: Backlog::default(),
             decoded: DecodedCommands::default(),
             admission: Admission::new(config.keys_max),
+            waiting: Default::default(),
             reads: Reads::default(),
             stamps: Stamps::new(
                 VoterClocks::new(config.node)
@@ -239,7 +242,10 @@ impl<C, R> Server<C, R> {
     fn on_tick(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         self.client.tick(now.time, &mut self.unsent.client);
         self.held_until.take_if(|until| now.time >= *until);
-        self.resume_paused(now, out);
+        if self.is_lent() {
+            self.refer_to_leader(now, out);
+        }
+        self.review_waiting(now, out);
         self.drop_abandoned_reads();
         self.drop_abandoned_answers();
         self.tick_locks(now, out);
@@ -276,9 +282,8 @@ impl<C, R> Server<C, R> {
             || self.releases.has_review()
             || self.is_catching_up()
             || self.locks.needs_ticks(&self.replica)
-            || self.admission.has_paused()
+            || !self.waiting.is_empty()
             || self.held_until.is_some()
-            || self.region.has_held()
             || self.claims_need_ticks()
     }
 
@@ -430,17 +435,8 @@ impl<C, R> Server<C, R> {
     }
 
     /// Proposes an entry, refuses it, or lets it wait.
-    fn admit(&mut self, now: Now<'_>, mut entry: Submission, out: &mut Effects<C, R>) {
-        let is_paused = now.node.is_paused();
-        if self.is_lent()
-            || self.waits_for_repair(&entry.command)
-            || self.admission.must_pause(is_paused, &entry.command)
-        {
-            return self.admission.pause(entry);
-        }
-        if self.waits_for_hand_over(&entry.command) {
-            return self.region.hold(now.time, entry);
-        }
+    fn admit(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
+        let Some(mut entry) = self.pass_or_wait(now, entry, out) else { return };
         let is_from_sink = self.admission.tickets_of_sinks.contains(&entry.ticket);
         let commands = match self.check_entry(now, &entry.command, is_from_sink, out) {
             Ok(commands) => commands,
@@ -495,9 +491,7 @@ impl<C, R> Server<C, R> {
         self.check_releases(now, out);
         self.check_caught_up(now, out);
         self.limit_unsettled(now);
-        if self.region.has_held() {
-            self.resume_held(now, out);
-        }
+        self.review_waiting(now, out);
         self.drive_effects(now, out);
         if self.is_stopped() {
             self.abandon_claims(now, out);
@@ -687,10 +681,10 @@ impl<C, R> Server<C, R> {
             }
             left = if is_digest_due || is_claim { 0 } else { left.saturating_sub(applied) };
         }
-        if let Some(field) = self.replica.discarded_field.take() {
+        if let Some(field) = self.replica.local.discarded_field.take() {
             out.push(Effect::Note(Event::WriteDiscarded(field)));
         }
-        if let Some(field) = self.replica.refused_field.take() {
+        if let Some(field) = self.replica.local.refused_field.take() {
             out.push(Effect::Note(Event::WriteRefused(field)));
         }
         if entries.len() > 0 {

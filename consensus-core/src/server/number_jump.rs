@@ -38,7 +38,7 @@ impl<C, R> Server<C, R> {
     /// Returns whether the group is about to be raised from its first versions to one that has the
     /// jump.
     fn is_first_raise_due(&self, now: Now<'_>) -> bool {
-        if self.replica.knows_effects() {
+        if self.replica.versions().has_effects() {
             return false;
         }
         let members = now.node.possible_members();

@@ -18,7 +18,7 @@ use super::{
     tenants::{Shares, Tenant, Turns},
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{backoff::Backoff, sorted::SortedMap, time::Time},
     client::CallId,
     contract::process::GroupId,
     state::{
@@ -29,12 +29,11 @@ use crate::{
     },
 };
 
-/// The first and the longest pause before a delivery is repeated. It doubles in between.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The pauses before a delivery is repeated.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
-/// The longest pause for a group, which fails mostly while it has no leader.
-const GROUP_RETRY_MAX: Duration = Duration::from_secs(2);
+/// Those for a group, which fails mostly while it has no leader.
+const GROUP_RETRIES: Backoff = Backoff { longest: Duration::from_secs(2), ..RETRIES };
 
 /// The time before and between reports of an unknown recipient.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
@@ -144,7 +143,7 @@ impl Outbox {
                     out.push(Effect::Note(Event::UnknownRecipient(name.clone())));
                 }
                 recipient.report_at.get_or_insert(now.time + REPORT_EVERY);
-                wake_at = Some(earliest(wake_at, now.time + RETRY_MIN));
+                wake_at = Some(earliest(wake_at, now.time + RETRIES.first));
             }
             let in_flight_max = recipient.in_flight_max(now, *kind, name);
             while recipient.in_flight.len() < in_flight_max {
@@ -195,9 +194,9 @@ impl Outbox {
                 upto = last_revision;
             }
             // The pause doubles, unless at least one message has arrived.
-            let longest =
-                if matches!(queue_id, QueueId::Group(..)) { GROUP_RETRY_MAX } else { RETRY_MAX };
-            queue.pause = (queue.pause * 2).clamp(RETRY_MIN, longest);
+            let retries =
+                if matches!(queue_id, QueueId::Group(..)) { GROUP_RETRIES } else { RETRIES };
+            queue.pause = retries.after(queue.pause);
             while let Some(message) =
                 queue.messages.pop_front_if(|message| message.revision() <= upto)
             {
@@ -235,7 +234,7 @@ impl Outbox {
                 EffectCommand::Acknowledge(revisions)
             };
             self.acknowledging = propose(command);
-            self.acknowledge_at = now + RETRY_MIN;
+            self.acknowledge_at = now + RETRIES.first;
         }
         Some(self.acknowledge_at)
     }

@@ -1,19 +1,19 @@
-//! What the server of a region does for splits and merges: it samples the calls, holds entries back
-//! while their keys move, and lets a hand-over read the replica.
+//! What the server of a region does for splits and merges: it samples the calls, and lets
+//! a hand-over read the replica.
 
 use std::mem;
 
 use bytes::Bytes;
 
-use super::{Effects, Now, Server};
+use super::{Now, Server};
 use crate::{
     base::{invariant::assert_holds, time::Time},
     contract::{
         log::Decided,
-        process::{Submission, Ticket},
+        process::Ticket,
     },
     state::{
-        replica::{Batch, EnvelopeRef, GroupCommand, Rejection, Size, with_key_of},
+        replica::{Batch, EnvelopeRef, GroupCommand, Size, with_key_of},
         spans::{Action, HandOver, Layout, Next, Progress, Step, invariants::check_hand_over},
         transaction::Call,
     },
@@ -24,8 +24,6 @@ const SAMPLES_MAX: usize = 128;
 
 #[derive(Default)]
 pub(super) struct RegionWork {
-    /// The entries that wait for a hand-over, oldest first, each with the time of its arrival.
-    held: Vec<(Time, Submission)>,
     /// The calls since the last measurement, and its time.
     calls: u64,
     since: Time,
@@ -38,15 +36,6 @@ pub(super) struct RegionWork {
 }
 
 impl RegionWork {
-    pub(super) fn hold(&mut self, now: Time, entry: Submission) {
-        self.held.push((now, entry));
-    }
-
-    #[inline]
-    pub(super) fn has_held(&self) -> bool {
-        !self.held.is_empty()
-    }
-
     /// Counts a request with so many calls. Returns whether it belongs in the sample.
     #[inline]
     fn count(&mut self, calls: u8) -> bool {
@@ -197,7 +186,7 @@ impl<C, R> Server<C, R> {
     pub(super) fn propose_missing_layout(&mut self, now: Now<'_>) {
         let Some(command) = self.missing_layout() else { return };
         self.releases.review_later(now.time);
-        if self.replica.knows_effects() && now.node.is_region() {
+        if self.replica.versions().has_effects() && now.node.is_region() {
             self.call_group(now.time, &command);
         }
     }
@@ -209,30 +198,9 @@ impl<C, R> Server<C, R> {
         if self.config.root.is_none() {
             return false;
         }
-        let is_new =
-            !self.replica.knows_effects() || self.awaits_span() || self.missing_layout().is_some();
+        let is_new = !self.replica.versions().has_effects()
+            || self.awaits_span()
+            || self.missing_layout().is_some();
         is_new && now.node.is_region() && GroupCommand::may_use_state(entry)
-    }
-
-    /// Returns whether an entry is for keys that a hand-over is moving.
-    #[inline]
-    pub(super) fn waits_for_hand_over(&self, entry: &Bytes) -> bool {
-        self.replica.holds_entries() && self.replica.must_hold(entry)
-    }
-
-    /// Admits the held entries if their hand-over has gone on, and refuses those that have waited
-    /// long. Their clients send them again.
-    pub(super) fn resume_held(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        let is_over = !self.replica.holds_entries();
-        let due = self.region.held.partition_point(|(since, _)| {
-            is_over || now.time.since(*since) >= self.config.timeouts.retry_after / 2
-        });
-        for (_, entry) in Vec::from_iter(self.region.held.drain(..due)) {
-            if is_over {
-                self.admit(now, entry, out)
-            } else {
-                self.reply(now, entry.ticket, Err(Rejection::Locked), out)
-            }
-        }
     }
 }

@@ -4,22 +4,18 @@
 //! (`state/replica/repair.rs`). So the servers hold back other entries for a moment. Safety does not
 //! depend on that: if an entry slips through, the operator's node tries again.
 
-use bytes::Bytes;
 
 use super::{Effect, Effects, Event, Server};
 use crate::{
     base::time::Time,
     contract::log::Index,
-    state::{
-        divergence::Verdict,
-        replica::{EnvelopeRef, GroupCommand},
-    },
+    state::divergence::Verdict,
 };
 
 /// A hold ends after so many election timeouts, in case the operator's node has failed.
 const HOLD_TIMEOUTS: u32 = 2;
 
-/// Holds back new entries from the time `from` on. With `None`, the next tick admits them.
+/// Holds back new entries from the time `from` on. With `None`, they go on.
 pub fn hold_for_repair<C, R>(server: &mut Server<C, R>, from: Option<Time>) {
     let duration = server.config.timeouts.retry_after * HOLD_TIMEOUTS;
     server.held_until = from.map(|from| from + duration);
@@ -41,15 +37,6 @@ pub fn end_divergence<C, R>(
 }
 
 impl<C, R> Server<C, R> {
-    /// Returns whether an entry is held back. One that opens a session is not, since the repair may
-    /// need that session.
-    #[inline]
-    pub(super) fn waits_for_repair(&self, entry: &Bytes) -> bool {
-        self.held_until.is_some()
-            && !GroupCommand::is_repair(entry)
-            && EnvelopeRef::command(entry).is_some()
-    }
-
     /// Returns whether reads are held back. Without a leader, a read can take an index of the log.
     #[inline]
     pub(super) fn holds_reads(&self) -> bool {

@@ -49,7 +49,7 @@ impl<C, R> Server<C, R> {
         if leader.is_none() || !self.trusts_peers() {
             return;
         }
-        let paused = self.admission.take_paused().into_iter().map(|entry| entry.ticket);
+        let paused = self.waiting.take(|_| true);
         self.refuse(now, paused, &SubmitError::NotLeader { leader }, out);
         // Only this replica can tell whether it has caught up.
         let catch_up = self.reads.catch_up_ticket();
@@ -67,7 +67,7 @@ impl<C, R> Server<C, R> {
         self.state = State::Present;
         self.backlog.release_held();
         self.serve_reads(now, out);
-        self.resume_paused(now, out);
+        self.review_waiting(now, out);
     }
 
     pub(super) fn on_restore_snapshot(&mut self, snapshot: SnapshotId, out: &mut Effects<C, R>) {

@@ -97,7 +97,7 @@ fn every_address_is_tried_in_turn() {
         longest = longest.max(client.now.since(before));
         assert_eq!(client.lost(), [], "there was no route");
     }
-    assert!(longest > BACKOFF.1 / 4 && longest <= BACKOFF.1, "{longest:?}");
+    assert!(longest > BACKOFF.longest / 4 && longest <= BACKOFF.longest, "{longest:?}");
 }
 
 // Goal: clients that lost the same leader do not reconnect at the same time.
@@ -111,7 +111,7 @@ fn pauses_differ_from_client_to_client() {
     };
     let pauses: std::collections::BTreeSet<Time> = (0..50).map(pause).collect();
     assert!(pauses.len() > 40, "{pauses:?}");
-    assert!(pauses.iter().all(|due| due.since(Time::ZERO) <= BACKOFF.0));
+    assert!(pauses.iter().all(|due| due.since(Time::ZERO) <= BACKOFF.first));
 }
 
 // Goal: if the client loses the leader, it sends no more calls to it. It connects to the same node

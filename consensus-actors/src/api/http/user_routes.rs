@@ -43,12 +43,14 @@ use super::{
     server,
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        attempt::catch_panic,
+        error::{Code, Error, Result},
+    },
     group::{calls::hangup::Hangup, replica::Inbox},
     net::access::Role,
     node::{Node, Shared, SharedHandle, extensions::routes::RouteSource},
     telemetry::trace::in_span,
-    transactions::panic_guard::catch_panic,
 };
 
 /// The routes that [`Node::routes`] adds.
@@ -425,12 +427,12 @@ async fn stop_if_refused(
 
 async fn call(next: Next<BoxBody>, request: ServiceRequest) -> Handled {
     match catch_panic(async { next.call(request).await }).await {
-        Some(Ok(answer)) => {
+        Ok(Ok(answer)) => {
             let (request, response) = answer.into_parts();
             Handled { request: Some(request), response }
         }
-        Some(Err(error)) => Handled { request: None, response: error.error_response() },
-        None => {
+        Ok(Err(error)) => Handled { request: None, response: error.error_response() },
+        Err(_) => {
             let error = Error::new(Code::Panicked, "the handler has panicked; see the node's log");
             let response = error.having(Outcome::Unknown).error_response();
             Handled { request: None, response }

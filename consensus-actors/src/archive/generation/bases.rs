@@ -18,7 +18,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 impl Generation<'_> {
     pub(super) async fn keep_copying(&self) -> ! {
-        let mut pauses = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES.pauses();
         let mut turn = 0;
         let mut shown_at = Instant::now();
         loop {
@@ -29,7 +29,7 @@ impl Generation<'_> {
             match copied {
                 Ok(hashes) => {
                     self.state.borrow_mut().new_bases.insert(group, hashes);
-                    pauses = RETRY_PAUSES;
+                    pauses = RETRY_PAUSES.pauses();
                 }
                 Err(error) => {
                     self.state.borrow_mut().tracks.remove(&group);

@@ -191,10 +191,10 @@ impl State {
 impl Collector<'_> {
     async fn run(mut self) -> Result<String> {
         let archiver = self.generation.archiver;
-        let mut pauses = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES.pauses();
         loop {
             match self.step().await {
-                Ok(()) => pauses = RETRY_PAUSES,
+                Ok(()) => pauses = RETRY_PAUSES.pauses(),
                 Err(Setback::Final(reason)) => return Ok(reason),
                 Err(Setback::Passing(error)) if archiver.is_mistake(&error) => return Err(error),
                 Err(Setback::Passing(error)) => {

@@ -658,7 +658,7 @@ impl ReplicaHost {
 
     fn member_awaited_for_effects(&self) -> Option<NodeId> {
         let ReplicaContext { node, kind, group_status, .. } = &self.context;
-        if self.server.rules().knows_effects() || kind.state.effects.commands.is_empty() {
+        if self.server.rules().versions().has_effects() || kind.state.effects.commands.is_empty() {
             return None;
         }
         group_status

@@ -9,7 +9,10 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use consensus_core::NodeId;
+use consensus_core::{
+    NodeId,
+    internal::{Backoff, Pauses},
+};
 use tokio::{
     io::copy,
     time::{Instant, sleep, timeout},
@@ -21,10 +24,7 @@ use super::{
     handshake::{self, Identity},
     stream::Stream,
 };
-use crate::{
-    base::{backoff::Backoff, known_bugs::KnownBug},
-    surroundings::network::Connection,
-};
+use crate::{base::known_bugs::KnownBug, surroundings::network::Connection};
 
 /// The first and the longest pause before a link looks for a better route. It doubles in between.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -49,14 +49,14 @@ pub(super) struct Route {
 pub(super) struct RouteSearch {
     /// When the next search may begin. `None` while one is under way.
     due: Option<Instant>,
-    pauses: Backoff,
+    pauses: Pauses,
     /// How many searches have begun.
     count: usize,
 }
 
 impl RouteSearch {
     pub(super) fn new() -> Self {
-        let pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX).pauses();
         Self { due: Some(Instant::now() + PAUSE_MIN), pauses, count: 0 }
     }
 

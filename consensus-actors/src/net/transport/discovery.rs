@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
+use consensus_core::internal::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -29,9 +30,9 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 const UNKNOWN_CALLER_PAUSE: Duration = Duration::from_secs(3);
 
 /// How long a member waits for peers that it cannot reach before it asks others for their
-/// addresses: the first time, and at most.
-const UNREACHABLE_PAUSE: (Duration, Duration) =
-    (Duration::from_millis(500), Duration::from_secs(30));
+/// addresses.
+const UNREACHABLE_PAUSE: Backoff =
+    Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// Asks which node listens on `address`.
 ///
@@ -99,16 +100,16 @@ pub(crate) async fn check_previous_address(
 async fn wait_for_unreachable_peers(identity: &Identity, time_limit: &mut Duration) {
     let mut missed = Duration::ZERO;
     while missed < *time_limit {
-        sleep(UNREACHABLE_PAUSE.0).await;
+        sleep(UNREACHABLE_PAUSE.first).await;
         let mut known = identity.peer_table.reachable().into_keys();
         if known.all(|peer| identity.failure_detector.has_link_to(peer)) {
             missed = Duration::ZERO;
-            *time_limit = UNREACHABLE_PAUSE.0;
+            *time_limit = UNREACHABLE_PAUSE.first;
         } else {
-            missed += UNREACHABLE_PAUSE.0;
+            missed += UNREACHABLE_PAUSE.first;
         }
     }
-    *time_limit = (*time_limit * 2).min(UNREACHABLE_PAUSE.1);
+    *time_limit = UNREACHABLE_PAUSE.after(*time_limit);
 }
 
 /// Removes from an answer what a node with keys must not believe: unlisted nodes, and incarnations.
@@ -142,7 +143,7 @@ pub(crate) async fn discover_peers(
     if !addresses.is_empty() && peer_table.standing() == Standing::Waiting {
         tracing::warn!(%node, "{}", identity.waiting_message());
     }
-    let mut time_limit = UNREACHABLE_PAUSE.0;
+    let mut time_limit = UNREACHABLE_PAUSE.first;
     loop {
         let standing = peer_table.standing();
         let waits = standing == Standing::Waiting;

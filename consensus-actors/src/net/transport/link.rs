@@ -5,7 +5,10 @@ use std::{io, sync::Arc, time::Duration};
 use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture,
 };
-use consensus_core::NodeId;
+use consensus_core::{
+    NodeId,
+    internal::{Backoff, Pauses},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     time::{Instant, sleep, timeout},
@@ -23,7 +26,7 @@ use super::{
     queue::Queue,
     tls_stream,
 };
-use crate::base::{abort::AbortOnPanic, backoff::Backoff, runtime};
+use crate::base::{abort::AbortOnPanic, runtime};
 
 /// Items wait for the peer.
 pub(crate) struct ItemsWaiting;
@@ -81,7 +84,7 @@ pub(crate) struct Link {
     route_search: RouteSearch,
     /// Whether anything was written since the last [`KeepAlive`].
     has_written: bool,
-    backoff: Backoff,
+    backoff: Pauses,
     /// The number of the current connection. Events of a former connection are ignored.
     generation: u64,
 }
@@ -113,7 +116,7 @@ impl Link {
             relay: None,
             route_search: RouteSearch::new(),
             has_written: false,
-            backoff: BACKOFF,
+            backoff: BACKOFF.pauses(),
             generation: 0,
         })
     }
@@ -203,7 +206,7 @@ impl Link {
             tracing::debug!(%node, peer = %self.peer, "connected");
         }
         self.relay = relay;
-        self.backoff = BACKOFF;
+        self.backoff = BACKOFF.pauses();
         self.attempts = 0;
         // A relay has used the address that it knows, so this one may be outdated.
         peer_table.record_connected(self.peer, if relay.is_some() { "" } else { &address });
@@ -424,7 +427,7 @@ impl Handler<ChangeAddress> for Link {
     fn handle(&mut self, ChangeAddress(address): ChangeAddress, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
         self.address = address;
-        self.backoff = BACKOFF;
+        self.backoff = BACKOFF.pauses();
         self.attempts = 0;
         // An existing connection remains valid: it leads to the peer, whatever its address is now.
         if matches!(self.connection, Connection::Down) {

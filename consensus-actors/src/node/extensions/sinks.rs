@@ -10,10 +10,11 @@ use consensus_core::{
     msgpack::read_value,
 };
 use serde::de::DeserializeOwned;
-use tokio::{sync::mpsc, time::timeout};
+use tokio::sync::mpsc;
 
 use crate::{
     base::{
+        attempt::{Interruption, run_attempt},
         error::{Code, Error, Result},
         runtime::{LocalFuture, spawn_users},
         simulation::as_program,
@@ -133,9 +134,10 @@ fn erase<M: DeserializeOwned, R: 'static>(
 /// Starts a task for each call of a sink, until the node stops.
 async fn serve(handler: Handler, mut calls: mpsc::UnboundedReceiver<SinkCall>, limit: Duration) {
     while let Some(SinkCall { id, message, result }) = calls.recv().await {
-        let handling = timeout(limit, as_program("sink", Source::Sink.scope(handler(id, message))));
+        let handling = as_program("sink", Source::Sink.scope(handler(id, message)));
         spawn_users(async move {
-            result.send(handling.await.unwrap_or_else(|_| Err(too_slow(limit)))).ok();
+            let handled = run_attempt(handling, limit).await;
+            result.send(handled.unwrap_or_else(|interruption| Err(explain(&interruption)))).ok();
         });
     }
 }
@@ -148,8 +150,14 @@ fn undecodable(reason: &dyn std::fmt::Display) -> Error {
     Error::new(Code::Undecodable, message)
 }
 
-fn too_slow(limit: Duration) -> Error {
-    let message =
-        format!("the handler took over {limit:?}; if it needs that, set `Sink::time_limit`");
-    Error::new(Code::Deadline, message).having(consensus_core::Outcome::Unknown)
+fn explain(interruption: &Interruption) -> Error {
+    match interruption {
+        Interruption::Panicked(_) => Error::application("the handler has panicked"),
+        Interruption::TimedOut(limit) => {
+            let message = format!(
+                "the handler took over {limit:?}; if it needs that, set `Sink::time_limit`"
+            );
+            Error::new(Code::Deadline, message).having(consensus_core::Outcome::Unknown)
+        }
+    }
 }

@@ -44,7 +44,9 @@ use crate::{
         health::readiness,
         hosting::node_actor::NodeActor,
         operations::{
-            backup::{last_backup::LastBackup, peers::BackupPeers, spool_files::SpoolFiles},
+            backup::{
+                Backups, last_backup::LastBackup, peers::BackupPeers, spool_files::SpoolFiles,
+            },
             membership::turns::AnnouncedChanges,
         },
         peer_questions,
@@ -184,10 +186,12 @@ pub(crate) fn assemble(
         identity: identity.clone(),
         security: deps.security,
         seed: deps.seed,
-        backup_peers,
-        spool_files: SpoolFiles::new(Arc::clone(&actor.spool)),
-        last_backup: LastBackup::read(actor.data.as_ref()),
-        process_id: first_number,
+        backups: Backups {
+            peers: backup_peers,
+            spool_files: SpoolFiles::new(Arc::clone(&actor.spool)),
+            last: LastBackup::read(actor.data.as_ref()),
+            process_id: first_number,
+        },
         metrics,
         request_gate: Arc::default(),
         network,

@@ -1,5 +1,8 @@
 //! What an operator does to the whole cluster. Each operation is driven by the node that was asked.
 
+// The loop in which they wait.
+mod polling;
+
 // Lists and changes the members.
 pub(crate) mod membership;
 

@@ -9,11 +9,10 @@ use tokio_postgres::{Client, Transaction};
 
 use super::{Abort, Error, Participant, list, outcomes::Outcomes};
 use crate::{
-    base::{error::Result as NodeResult, sync::lock},
+    base::{attempt::catch_panic, error::Result as NodeResult, sync::lock},
     group::calls::encoding::encode_outcome,
     postgres::{connection::SET_MARK, statements::DURABLE_COMMIT},
     transactions::{
-        panic_guard::catch_panic,
         participant::{BranchInfo, Vote},
         service::{Service, ServiceBranch},
     },
@@ -56,7 +55,7 @@ impl Participant {
         let mut transaction = self.begin(&mut connection).await?;
         transaction.batch_execute(&format!("{SET_MARK}; SAVEPOINT consensus_branch")).await?;
         let watched = watch.during(catch_panic(statements(&mut transaction))).await;
-        let result = watched.ok_or(Error::Ended)?.ok_or(Error::Panicked)?;
+        let result = watched.ok_or(Error::Ended)?.or(Err(Error::Panicked))?;
         let reply = result.and_then(|value| encode_outcome(&value).map_err(Abort::failed));
         let vote = self.conclude(transaction, outcomes, info, reply).await;
         connection.reset_and_keep();

@@ -5,8 +5,8 @@ use std::{any::type_name, pin::Pin, rc::Rc};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::{super::cx::Common, panics::catch_panic};
-use crate::saga::Saga;
+use super::super::cx::Common;
+use crate::{base::attempt::catch_panic, saga::Saga};
 
 type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 type Make = Box<dyn for<'a> Fn(&'a mut Common) -> Local<'a, ()>>;

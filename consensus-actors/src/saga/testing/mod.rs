@@ -7,7 +7,6 @@
 mod case;
 mod event_log;
 mod fixtures;
-mod panics;
 mod profile;
 mod report;
 mod runs;

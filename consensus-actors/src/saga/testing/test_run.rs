@@ -19,24 +19,25 @@ use consensus_core::{
     },
     sorted::SortedMap,
 };
-use tokio::time::timeout;
 
 use super::{
     case::Case,
     event_log::EventLog,
-    panics::catch_panic,
     profile::Profile,
     report::Broken,
     script::{ExpectedEnd, Fault, FaultRule, Late, RequestFault, Script, effect_name, step_name},
 };
-use crate::saga::{
-    Saga,
-    cx::Common,
-    executor::Attempt,
-    handle::result_of,
-    notes::{ending_of, stuck_note},
-    store::Standing,
-    unknown::{Reasons, with_reason},
+use crate::{
+    base::attempt::run_attempt,
+    saga::{
+        Saga,
+        cx::Common,
+        executor::Attempt,
+        handle::result_of,
+        notes::{ending_of, stuck_note},
+        store::Standing,
+        unknown::{Reasons, with_reason},
+    },
 };
 
 /// The expected and the actual result.
@@ -297,14 +298,13 @@ impl<'a> TestRun<'a> {
         let key = call.key;
         let graph = &self.case.graph;
         let limit = graph.step(key.step).map(|step| step.timeout).unwrap_or_default();
-        let work = catch_panic(with_reason(registered.definition.run(input, cx, call.output)));
-        let (outcome, why) = match timeout(limit, work).await {
-            Ok(Ok((outcome, reason))) => {
+        let work = with_reason(registered.definition.run(input, cx, call.output));
+        let (outcome, why) = match run_attempt(work, limit).await {
+            Ok((outcome, reason)) => {
                 let why = if outcome == AttemptOutcome::Unknown { reason } else { None };
                 (outcome, why)
             }
-            Ok(Err(said)) => (AttemptOutcome::Unknown, Some(format!("it panicked: {said}"))),
-            Err(_) => (AttemptOutcome::Unknown, Some(format!("it timed out after {limit:?}"))),
+            Err(interruption) => (AttemptOutcome::Unknown, Some(interruption.to_string())),
         };
         self.event_log.answered(attempt, graph, &outcome, why, is_reply_lost);
         if key.op == Op::Undo {

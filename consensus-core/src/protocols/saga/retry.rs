@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::base::backoff::Backoff;
+
 /// How long a request is repeated by default, if the saga would otherwise need an operator.
 pub(super) const PATIENCE: Duration = Duration::from_secs(24 * 3600);
 
@@ -34,10 +36,7 @@ impl Retry {
     /// number that selects a pause between zero and the maximum, so that requests that failed
     /// together are not repeated at the same time.
     pub fn pause(&self, attempt: u32, drawn: u64) -> Duration {
-        let doubled = 1_u32.checked_shl(attempt.saturating_sub(1)).unwrap_or(u32::MAX);
-        let longest = self.base.saturating_mul(doubled).min(self.cap);
-        let nanos = u64::try_from(longest.as_nanos()).unwrap_or(u64::MAX - 1);
-        Duration::from_nanos(drawn % (nanos + 1))
+        Backoff::new(self.base, self.cap).jittered(attempt.saturating_sub(1), drawn)
     }
 
     /// Returns the number of attempts of a step before the pivot.

@@ -168,7 +168,7 @@ impl Tables {
     /// `bytes_left` is used up, or if it has examined too many items.
     ///
     /// `revisions` has the last revision that was read from each list. The next call goes on there.
-    pub(crate) fn read_span(
+    pub(crate) fn read_items(
         &self,
         layout: Layout,
         span: &Span,
@@ -220,7 +220,7 @@ impl Tables {
 
     /// Takes the items of a page at the target of a hand-over. Timers are stored at once, since
     /// they do not fire until the group owns their keys. The other items wait in `staged` for
-    /// `activate`, since the hand-over may still be aborted.
+    /// `adopt_staged`, since the hand-over may still be aborted.
     ///
     /// Only the last page has a `remainder`. An error is the reason to abort the hand-over.
     pub(crate) fn stage(
@@ -250,7 +250,7 @@ impl Tables {
     /// Moves the effects that a hand-over has staged into the tables, when the group begins to
     /// serve `span`. `previous_span` is what the group has owned so far, which is `None` for the
     /// target of a split.
-    pub(crate) fn activate(
+    pub(crate) fn adopt_staged(
         &mut self,
         span: &Span,
         previous_span: Option<&Span>,

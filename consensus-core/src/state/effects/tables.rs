@@ -185,7 +185,7 @@ impl Tables {
     ///
     /// All earlier events count as dropped, and the singletons' fencing tokens become invalid.
     /// Timers, sinks and singletons wait until an operator resumes them.
-    pub(crate) fn begin_new_cluster(&mut self, first: u64) {
+    pub(crate) fn suspend_from(&mut self, first: u64) {
         self.numbers.counter = self.numbers.counter.max(first);
         self.events = ItemList::default();
         self.numbers.dropped = self.numbers.counter;

@@ -114,7 +114,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Notes that a command has written to a new field, and that the value is dropped.
     pub(super) fn note_lost_write(&mut self, field: &'static str) {
-        self.discarded_field = Some(field);
+        self.local.discarded_field = Some(field);
         self.history.unconfirmed.has_lost_write |= self.awaits_receipts();
     }
 

@@ -14,9 +14,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Removes and executes the first of `commands`, whose encoding is `command`.
     #[inline]
     pub(super) fn execute_single(&mut self, commands: &mut dyn Commands, command: &[u8]) -> Reply {
-        let mut scratch = mem::take(&mut self.scratch);
+        let mut scratch = mem::take(&mut self.local.scratch);
         let reply = collect_reply(&mut scratch, |out| self.execute_first(commands, command, out));
-        self.scratch = scratch;
+        self.local.scratch = scratch;
         reply
     }
 
@@ -41,7 +41,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             commands.skip_first();
             return Err(Rejection::Locked);
         }
-        self.transactions
+        self.tables
+            .transactions
             .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
         self.last_command = self.applied;
 
@@ -60,7 +61,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.awaits_receipts() {
             self.note_result(command, reply.ok());
         }
-        if self.observation.is_some() {
+        if self.local.observation.is_some() {
             self.tell_observer(reply);
         }
         result
@@ -80,7 +81,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         // A spare would run the command with that part.
         if let Some(key) = self.key_of_command(command) {
-            self.spares.forget(key);
+            self.local.spares.forget(key);
         }
         self.run_command(&mut *commands, command, out, rerun)
     }
@@ -105,7 +106,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
         let position = self.position();
         let mut cx = position.context(self.history.secret.as_ref());
-        cx.collected.trigger = self.effects.trigger;
+        cx.collected.trigger = self.tables.effects.trigger;
         cx.collected.has_former_run_rules = self.versions.has_former_run_rules();
         cx.bugs = self.bugs;
         cx.undo = undo;
@@ -129,7 +130,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     if let Some(mut state) = state_before {
                         self.machine.erased().replace_state(key, &mut *state);
                     }
-                    self.refused_field = Some(field);
+                    self.local.refused_field = Some(field);
                 }
                 None => {
                     self.note_lost_write(field);
@@ -140,7 +141,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
             }
         }
-        self.spares.has_failure |= cx.failure.is_some();
+        self.local.spares.has_failure |= cx.failure.is_some();
         let based_key = key.filter(|_| undo == Undo::ByReplica);
         self.finish_command(&mut cx, position, command, based_key);
         *rerun = cx.take_rerun();
@@ -174,20 +175,20 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let step = Step {
             command,
             position,
-            trigger: self.effects.trigger,
+            trigger: self.tables.effects.trigger,
             secret: self.history.secret.as_ref(),
             kept_fields: self.kept_fields.as_deref(),
         };
         match self.machine.as_stored_mut() {
             Some(states) => states.add_step(key, step),
-            None => self.spares.follow(step),
+            None => self.local.spares.follow(step),
         }
     }
 
     #[inline(never)]
     pub(super) fn end_command(&mut self, cx: &mut Cx) {
         if cx.collected.deletes {
-            self.spares.forget(&cx.collected.key);
+            self.local.spares.forget(&cx.collected.key);
         }
         self.machine.end_command(cx);
         self.store_effects(mem::take(&mut cx.collected));
@@ -197,7 +198,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.awaits_receipts() {
             self.history.unconfirmed.add_effects(&collected.items, &self.additions.fields);
         }
-        self.effects.store(collected, self.state_type.effects.events);
+        self.tables.effects.store(collected, self.state_type.effects.events);
     }
 
     /// Returns the position in the log that the commands of the present entry see.

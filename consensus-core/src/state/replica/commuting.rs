@@ -172,7 +172,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.sessions.remember_digest(session, request, digest, reply);
         }
         for (key, (digest, reply)) in keys {
-            self.keys.remember(&key, digest, reply, self.now);
+            self.tables.keys.remember(&key, digest, reply, self.now);
         }
     }
 }

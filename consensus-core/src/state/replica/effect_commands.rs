@@ -37,20 +37,14 @@ const FAILED_TIMER_RETRY: Duration = Duration::from_secs(60);
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the timers, events and messages.
     pub fn effects(&self) -> &Tables {
-        &self.effects
-    }
-
-    /// Returns whether all members of the group know effects.
-    #[inline]
-    pub fn knows_effects(&self) -> bool {
-        self.versions.has_effects()
+        &self.tables.effects
     }
 
     /// Returns whether the group refuses callers' commands that could send messages.
     #[inline]
     pub fn is_outbox_full(&self) -> bool {
         let Some(limit) = self.state_type.effects.outbox else { return false };
-        let Tables { outbox, is_outbox_shrunk, .. } = &self.effects;
+        let Tables { outbox, is_outbox_shrunk, .. } = &self.tables.effects;
         limit.is_reached_by(outbox) || (*is_outbox_shrunk && !outbox.is_empty())
     }
 
@@ -58,16 +52,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub fn has_backlog_of_runs(&self) -> bool {
         let Some(limit) = self.state_type.effects.workflow_backlog else { return false };
-        self.effects.outbox.len() >= limit
+        self.tables.effects.outbox.len() >= limit
     }
 
     pub(crate) fn set_outbox_shrunk(&mut self, is_shrunk: bool) {
-        self.effects.is_outbox_shrunk = is_shrunk;
+        self.tables.effects.is_outbox_shrunk = is_shrunk;
     }
 
     #[inline]
     pub(super) fn counter(&self) -> Option<u64> {
-        self.knows_effects().then_some(self.effects.numbers.counter)
+        self.versions.has_effects().then_some(self.tables.effects.numbers.counter)
     }
 
     /// Returns whether a request has a command that takes a `Cx<Self>`. Only such a command can set
@@ -85,7 +79,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a request must wait until the group knows effects.
     #[inline]
     pub(crate) fn awaits_effects(&self, request: &[u8]) -> bool {
-        !self.knows_effects()
+        !self.versions.has_effects()
             && (self.has_effects(request) || EffectCommand::in_request(request).is_some())
     }
 
@@ -113,7 +107,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Checks that an entry about effects may go into the log, or returns the reason against it.
     pub(super) fn check_effect_command(&self, command: &EffectCommand) -> Result<(), String> {
         let reason = match command {
-            _ if !self.knows_effects() => "not all members of the group know effects yet",
+            _ if !self.versions.has_effects() => "not all members of the group know effects yet",
             EffectCommand::Complete { .. } if !self.versions.reaches_floor() => {
                 "not all members of the group know the replies of sinks yet"
             }
@@ -160,11 +154,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 .timers_to_fire(self.now.max(at))
                 .iter()
                 .try_for_each(|timer| read(&self.command_of(timer))),
-            EffectCommand::RetryLetter(revision) => match self.effects.dead_letters.find(*revision)
-            {
-                Some(letter) => read(letter.value()),
-                None => Ok(()),
-            },
+            EffectCommand::RetryLetter(revision) => {
+                match self.tables.effects.dead_letters.find(*revision) {
+                    Some(letter) => read(letter.value()),
+                    None => Ok(()),
+                }
+            }
             _ => command.commands().into_iter().try_for_each(read),
         }
     }
@@ -178,7 +173,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Some(match command {
             EffectCommand::Fire { behind: Some(key) } => self.parts_of(key.as_bytes()),
             EffectCommand::RetryLetter(revision) => {
-                self.parts_of_operation(self.effects.dead_letters.find(*revision)?.value())
+                self.parts_of_operation(self.tables.effects.dead_letters.find(*revision)?.value())
             }
             // A delivery makes progress as soon as its first message can be applied.
             _ => self.parts_of_operation(command.commands().first()?),
@@ -199,12 +194,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// suspended after a restore.
     pub(crate) fn due_timers(&self, now: WallTime) -> impl Iterator<Item = (Cow<'_, Item>, bool)> {
         let is_due = move |timer: &Cow<'_, Item>| {
-            !self.effects.is_suspended()
+            !self.tables.effects.is_suspended()
                 && (timer.time() <= now || self.bugs.has(Mutant::TimerFiresEarly))
         };
         let is_locked =
             |timer: &Item| self.has_locks() && self.is_locked(&self.parts_of(timer.key()));
-        self.effects
+        self.tables
+            .effects
             .timers
             .by_time()
             .take_while(is_due)
@@ -243,7 +239,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         let number: u64 = match command {
             // Only a faulty replica sends it so early. A snapshot could not keep its result.
-            _ if !self.knows_effects() => return Err(Rejection::Malformed),
+            _ if !self.versions.has_effects() => return Err(Rejection::Malformed),
             EffectCommand::Fire { .. } => self.fire(),
             EffectCommand::Deliver { from, messages } => {
                 self.deliver(from, Spans::default(), &messages)
@@ -260,25 +256,27 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.complete(revision, &command)?.into()
             }
             // The token 0 tells a singleton that it must not run yet.
-            EffectCommand::Claim(_) if self.effects.is_suspended() => 0,
+            EffectCommand::Claim(_) if self.tables.effects.is_suspended() => 0,
             // The new token fences off the commands of the singleton's earlier instances.
             EffectCommand::Claim(name) => {
-                let token = self.effects.next_revision();
-                self.effects.numbers.tokens.insert(name, token);
+                let token = self.tables.effects.next_revision();
+                self.tables.effects.numbers.tokens.insert(name, token);
                 token
             }
             EffectCommand::Fenced { group, name, token, command } => {
                 return self.execute_fenced(group, &name, token, &command);
             }
             EffectCommand::Delete(key) => return self.delete(key),
-            EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
+            EffectCommand::Resume => {
+                mem::take(&mut self.tables.effects.numbers.is_suspended).into()
+            }
             EffectCommand::CancelTimer { key, name } => {
                 self.enter(&with_key(&key, &[]))?;
-                self.effects.timers.cancel(key.as_bytes(), name.as_bytes()).is_some().into()
+                self.tables.effects.timers.cancel(key.as_bytes(), name.as_bytes()).is_some().into()
             }
             EffectCommand::RetryLetter(revision) => self.retry_letter(revision)?.into(),
             EffectCommand::DropLetter(revision) => {
-                self.effects.dead_letters.remove_revision(revision).is_some().into()
+                self.tables.effects.dead_letters.remove_revision(revision).is_some().into()
             }
         };
         Ok(to_compact(&number))
@@ -288,9 +286,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// group knows this at once. Another one learns it from the first command of the later run.
     fn execute_fenced(&mut self, group: GroupId, name: &str, token: u64, command: &[u8]) -> Reply {
         let is_latest = if group == self.group {
-            self.effects.numbers.tokens.get(name) == Some(&token)
+            self.tables.effects.numbers.tokens.get(name) == Some(&token)
         } else {
-            self.versions.fences_everything() && self.effects.admit_token(group, name, token)
+            self.versions.fences_everything() && self.tables.effects.admit_token(group, name, token)
         };
         if !is_latest {
             return Err(Rejection::Fenced);
@@ -306,7 +304,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn acknowledge(&mut self, revisions: &[u64]) -> u64 {
         let mut removed = 0;
         for revision in revisions {
-            if self.effects.outbox.remove_revision(*revision).is_some() {
+            if self.tables.effects.outbox.remove_revision(*revision).is_some() {
                 removed += 1;
             }
         }
@@ -325,11 +323,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         // A run refuses no report, and the refused signals of one run must not stop the others.
         let may_be_refused = !self.state_type.effects.is_workflow();
-        if may_be_refused && self.effects.dead_letters.refuses_messages() {
+        if may_be_refused && self.tables.effects.dead_letters.refuses_messages() {
             return Ok(false);
         }
         let reply = Item::new(Kind::Message, self.now, key, &[], command);
-        let message = self.effects.outbox.find(revision);
+        let message = self.tables.effects.outbox.find(revision);
         let trigger = message.map(|message| Trigger::of_item(message, TriggerKind::Other));
         let outcome = self.execute_as_message(command, trigger);
         if outcome == Err(Rejection::NotYet) {
@@ -338,13 +336,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(refusal) = outcome? {
             self.store_dead_letter(&reply, &refusal);
         }
-        self.effects.outbox.remove_revision(revision);
+        self.tables.effects.outbox.remove_revision(revision);
         Ok(true)
     }
 
     /// Returns whether the outbox still has the message to a sink that a reply answers.
     fn awaits_reply(&self, revision: u64, key: &[u8]) -> bool {
-        let Some(message) = self.effects.outbox.find(revision) else { return false };
+        let Some(message) = self.tables.effects.outbox.find(revision) else { return false };
         // After a merge, the revision may be that of another key's message. The revisions of one
         // key never repeat, so a reply stays valid wherever its key goes.
         let is_of_key = message.key() == key;
@@ -355,14 +353,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// if it is now accepted and therefore removed, and false if it is refused again or does not
     /// exist. It fails with `Locked` if the receiver is locked, and the letter then stays.
     fn retry_letter(&mut self, revision: u64) -> Result<bool, Rejection> {
-        let Some(letter) = self.effects.dead_letters.find(revision).cloned() else {
+        let Some(letter) = self.tables.effects.dead_letters.find(revision).cloned() else {
             return Ok(false);
         };
         let refusal = self.execute_message(&letter)?;
         if refusal.is_some() {
             return Ok(false);
         }
-        Ok(self.effects.dead_letters.remove_revision(revision).is_some())
+        Ok(self.tables.effects.dead_letters.remove_revision(revision).is_some())
     }
 
     /// Lets the commands that `execute` runs see what has brought them.
@@ -372,9 +370,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         trigger: Option<Trigger>,
         execute: impl FnOnce(&mut Self) -> Reply,
     ) -> Reply {
-        self.effects.trigger = trigger;
+        self.tables.effects.trigger = trigger;
         let reply = execute(self);
-        self.effects.trigger = None;
+        self.tables.effects.trigger = None;
         reply
     }
 
@@ -393,14 +391,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut fired = 0;
         for timer in self.timers_to_fire(self.now) {
             // The command of an earlier timer may have cancelled this one.
-            if self.effects.begin_firing(&timer, self.now) {
+            if self.tables.effects.begin_firing(&timer, self.now) {
                 fired += 1;
                 let command = self.command_of(&timer);
                 let trigger = Trigger::of_item(&timer, TriggerKind::Other);
                 let execute = |replica: &mut Self| replica.execute_encoded(&command, Cause::Timer);
                 match self.with_trigger(Some(trigger), execute) {
                     Err(Rejection::NotYet) => {
-                        self.effects.timers.set(&timer.with_time(self.now + TIMER_RETRY));
+                        self.tables.effects.timers.set(&timer.with_time(self.now + TIMER_RETRY));
                     }
                     reply if self.undoes_failures() => {
                         if let Some(refusal) = refusal_in(reply) {
@@ -421,10 +419,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// fires again, as one that repeats does anyway.
     fn keep_failed_timer(&mut self, timer: Item, refusal: &[u8], command: &[u8]) {
         let letter = letter_of_timer(&timer, self.now, refusal, command);
-        if self.effects.dead_letters.has_room_for(&letter) {
+        if self.tables.effects.dead_letters.has_room_for(&letter) {
             self.store_letter(letter);
         } else if timer.period().is_none() {
-            self.effects.timers.set(&timer.with_time(self.now + FAILED_TIMER_RETRY));
+            self.tables.effects.timers.set(&timer.with_time(self.now + FAILED_TIMER_RETRY));
         }
     }
 
@@ -436,10 +434,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// `spans` are the sending and receiving keys for which `messages` has no gaps.
     fn deliver(&mut self, from: GroupId, spans: Spans, messages: &[Item]) -> u64 {
         let Some(first) = messages.first() else { return 0 };
-        let sender = self.effects.sender(from, first);
-        let mut last = *self.effects.delivered(&sender);
+        let sender = self.tables.effects.sender(from, first);
+        let mut last = *self.tables.effects.delivered(&sender);
         // A mark says up to which revision the messages between two spans were applied.
-        let marks = self.effects.marks(&sender, first.revision());
+        let marks = self.tables.effects.marks(&sender, first.revision());
         for message in messages {
             if message.revision() <= last && !self.bugs.has(Mutant::MessageAppliedAgain) {
                 continue;
@@ -451,7 +449,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 last = message.revision();
                 continue;
             }
-            if self.effects.dead_letters.refuses_messages() {
+            if self.tables.effects.dead_letters.refuses_messages() {
                 break;
             }
             let outcome = self.execute_message(message);
@@ -465,9 +463,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // If either side was split, other keys may still have undelivered messages with lower
         // revisions. Then the progress is recorded only for these spans.
         if spans.is_all() {
-            *self.effects.delivered(&sender) = last;
+            *self.tables.effects.delivered(&sender) = last;
         } else {
-            self.effects.add_mark(sender, spans, last);
+            self.tables.effects.add_mark(sender, spans, last);
         }
         last
     }
@@ -485,7 +483,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Runs the command in a message. Returns `None` if it succeeds, and otherwise the reason that a
     /// dead letter keeps. After an error, nothing has changed, and it must be tried again later.
     fn execute_message(&mut self, message: &Item) -> Result<Option<Bytes>, Rejection> {
-        let kind = match self.effects.is_suspended() {
+        let kind = match self.tables.effects.is_suspended() {
             true => TriggerKind::MessageBeforeResume(message.time()),
             false => TriggerKind::Message,
         };
@@ -515,7 +513,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Err(Rejection::Locked);
         }
         // Transactions and watches that have read this state must find their reads outdated.
-        self.transactions.note_change(&parts, self.applied);
+        self.tables.transactions.note_change(&parts, self.applied);
         let mut cx = Cx::new(self.group, self.applied, self.now).with_counter(self.counter());
         cx.collected.key = key;
         cx.collected.deletes = true;

@@ -18,7 +18,7 @@ use crate::{
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the state that a query reads has certainly not changed after `since`.
     pub fn is_unchanged(&self, query: &[u8], since: Index) -> bool {
-        self.transactions.is_unchanged(&self.parts_of_operation(query), since)
+        self.tables.transactions.is_unchanged(&self.parts_of_operation(query), since)
     }
 
     /// Makes [`is_unchanged`](Self::is_unchanged) tell the keys of a family apart from now on.
@@ -28,14 +28,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Frees the table of changes. Earlier reads then count as outdated.
     pub(crate) fn forget_changes(&mut self) {
-        self.transactions.forget_changes();
+        self.tables.transactions.forget_changes();
     }
 
     /// Answers a query that the framework defines, with the encoded result. Scans, lookups, events
     /// and former bounds are limited to `span`, and are refused unless the group serves the keys
     /// asked for.
     pub(super) fn answer_effect_query(&self, query: EffectQuery, span: &Span) -> Reply {
-        let tables = &self.effects;
+        let tables = &self.tables.effects;
         Ok(match query {
             EffectQuery::Scan(range) => to_compact(&self.scan(range, Order::Ascending, span)?),
             EffectQuery::ScanDown(range) => {
@@ -95,8 +95,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn list_table(&self, table: Table, key: Option<&str>, after: u64) -> (usize, Vec<Item>) {
         let list = match table {
             Table::Timers => return self.list_timers(key),
-            Table::Outbox => &self.effects.outbox,
-            Table::DeadLetters => &self.effects.dead_letters,
+            Table::Outbox => &self.tables.effects.outbox,
+            Table::DeadLetters => &self.tables.effects.dead_letters,
         };
         (list.len(), PAGE_LIMIT.take(&mut list.after(after)))
     }
@@ -110,13 +110,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match key.map(str::as_bytes) {
             Some(key) if !is_served(key) => (0, Vec::new()),
             Some(key) => {
-                let count = self.effects.timers.of_key(key).count();
-                (count, PAGE_LIMIT.take(&mut self.effects.timers.of_key(key)))
+                let count = self.tables.effects.timers.of_key(key).count();
+                (count, PAGE_LIMIT.take(&mut self.tables.effects.timers.of_key(key)))
             }
             None => {
                 let mut served =
-                    self.effects.timers.by_time().filter(|timer| is_served(timer.key()));
-                (self.effects.timer_count(), PAGE_LIMIT.take(&mut served))
+                    self.tables.effects.timers.by_time().filter(|timer| is_served(timer.key()));
+                (self.tables.effects.timer_count(), PAGE_LIMIT.take(&mut served))
             }
         }
     }
@@ -163,9 +163,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn stop_at_lock(&self, range: &KeyRange, order: Order) -> Result<Option<String>, Rejection> {
         let locks = self.lock_table();
         let (beginning, locked) = match order {
-            Order::Ascending => {
-                (Some(range.first().to_owned()), self.transactions.first_locked(range.first()))
-            }
+            Order::Ascending => (
+                Some(range.first().to_owned()),
+                self.tables.transactions.first_locked(range.first()),
+            ),
             Order::Descending if locks.is_wholly_locked() => return Err(Rejection::Locked),
             Order::Descending => {
                 let end = range.upper_end();

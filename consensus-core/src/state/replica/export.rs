@@ -72,7 +72,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub fn read_saved_head(&mut self, input: &mut dyn Read) -> Result<SavedHead, RestoreError> {
         self.program = Program::former(u32::MAX, &[]);
         let form = self.load_up_to_effects(input, false)?;
-        let messages = if self.knows_effects() { Tables::count_messages(input)? } else { 0 };
+        let messages = if self.versions.has_effects() { Tables::count_messages(input)? } else { 0 };
         Ok(SavedHead { version: self.versions.program, form, messages })
     }
 }

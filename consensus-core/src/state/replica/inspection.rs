@@ -8,10 +8,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
-use super::{AnyReplica, AnyState, keys::earlier, repair::Replacement};
+use super::{AnyReplica, AnyState, keys::earlier, repair::Replacement, side_tables::Digest};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
-    state::{divergence::StateDigest, effects::Item, spans::Phase, transaction::Parts},
+    state::{divergence::StateDigest, spans::Phase, transaction::Parts},
 };
 
 /// The largest state that a repair copies. It must fit into one message to a peer, and the group's
@@ -27,8 +27,22 @@ pub struct Inspection<'a>(pub &'a AnyReplica);
 pub struct TableDigests(Vec<(String, u64)>);
 
 impl TableDigests {
-    fn of(tables: &[(&str, u64)]) -> Self {
-        Self(tables.iter().map(|(name, hash)| ((*name).to_owned(), *hash)).collect())
+    fn of(tables: impl Iterator<Item = Digest>) -> Self {
+        // Replicas of two releases compare their digests by position. A new one goes to the end.
+        // "counters" covers messages and timers too, so it comes after them.
+        const ORDER: [&str; 6] = [
+            "messages",
+            "timers",
+            "open transactions",
+            "counters",
+            "spans of keys",
+            "committed transactions",
+        ];
+        let mut digests = Vec::from_iter(tables.map(|(name, hash)| (name.to_owned(), hash)));
+        digests.sort_by_key(|(name, _)| {
+            ORDER.iter().position(|known| known == name).unwrap_or(ORDER.len())
+        });
+        Self(digests)
     }
 
     /// Names a table in which the digests of some replicas differ.
@@ -43,33 +57,17 @@ impl<'a> Inspection<'a> {
     /// Returns the hashes that are quick to compute. They lack the values of messages and timers.
     pub fn tables(self) -> TableDigests {
         let replica = self.0;
-        let effects = &replica.effects;
-        let mut transactions = to_compact(&replica.transactions.counters()).to_vec();
-        replica.transactions.put(replica.versions, &mut transactions);
-        TableDigests::of(&[
-            ("messages", effects.outbox.totals.digest ^ effects.dead_letters.totals.digest),
-            ("timers", effects.timers.totals().digest),
-            ("open transactions", XxHash3_64::oneshot(&transactions)),
-            // This digest covers messages and timers too, so it must come after them.
-            ("counters", effects.digest().unwrap_or_default()),
-            ("spans of keys", XxHash3_64::oneshot(&to_compact(&replica.ownership()))),
-        ])
+        let tables = replica.tables.each().into_iter();
+        let spans = ("spans of keys", XxHash3_64::oneshot(&to_compact(&replica.ownership())));
+        TableDigests::of(tables.flat_map(|table| table.digests(replica.versions)).chain([spans]))
     }
 
     /// Returns the hashes that need a pass over all messages, timers and idempotency keys.
     pub fn contents(self) -> TableDigests {
         let replica = self.0;
-        let effects = &replica.effects;
-        let hash = |item: &Item| XxHash3_64::oneshot(item.encoded());
-        let messages = effects.outbox.iter().chain(effects.dead_letters.iter()).map(hash);
-        let timers = effects.timers.by_name(&[]).map(|timer| hash(&timer));
         let oldest_key = earlier(replica.now, replica.key_lifetime);
-        TableDigests::of(&[
-            ("messages", messages.fold(0, u64::wrapping_add)),
-            ("timers", timers.fold(0, u64::wrapping_add)),
-            // A replica that lacks a commit would let a retry with its key commit again.
-            ("committed transactions", replica.keys.hash_committed(oldest_key)),
-        ])
+        let tables = replica.tables.each().into_iter();
+        TableDigests::of(tables.flat_map(|table| table.digests_of_contents(oldest_key)))
     }
 
     /// Returns a cheap copy that suffices for [`Self::contents`].

@@ -26,8 +26,8 @@ pub enum Checks {
 /// # Errors
 /// The invariant that does not hold.
 pub fn check_replica(replica: &AnyReplica, checks: Checks) -> Checked {
-    if replica.is_check_due(replica.transactions.branch_count()) {
-        replica.transactions.check_invariants(replica.applied)?;
+    if replica.is_check_due(replica.tables.transactions.branch_count()) {
+        replica.tables.transactions.check_invariants(replica.applied)?;
     }
     if let Some(region) = &replica.region {
         replica.check_region(region)?;
@@ -74,7 +74,7 @@ impl AnyReplica {
             && matches!(own.phase, Phase::Released(_))
         {
             let is_released = |key: &str| own.layout.is_in(key.as_bytes(), &given.span);
-            let is_locked = self.transactions.locked_keys().any(is_released);
+            let is_locked = self.tables.transactions.locked_keys().any(is_released);
             require(!is_locked, "no released key is locked", own)?;
         }
         Ok(())
@@ -138,7 +138,7 @@ pub(crate) mod tests {
     fn source() -> Replica<Keyed<Store>> {
         let mut replica = Replica::new(GroupId(1));
         replica.machine = family_with("z");
-        replica.transactions = table_with_lock("a");
+        replica.tables.transactions = table_with_lock("a");
         replica.region = Some(RegionState::new(released()));
         replica
     }
@@ -159,7 +159,7 @@ pub(crate) mod tests {
                     let changes = Changes { id: 1, span: Span::default(), keys: BTreeSet::new() };
                     region(replica).changes = Some(changes);
                 }),
-                ("released key", |replica| replica.transactions = table_with_lock("z")),
+                ("released key", |replica| replica.tables.transactions = table_with_lock("z")),
                 ("owns or loads", |replica| region(replica).own.phase = Phase::Idle),
             ],
         );

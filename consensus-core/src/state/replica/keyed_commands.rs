@@ -35,28 +35,28 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns how full the table of idempotency keys is at `now`.
     pub fn key_usage(&self, now: WallTime) -> KeyUsage {
-        let usage = self.keys.usage(now.max(self.now), self.key_lifetime);
+        let usage = self.tables.keys.usage(now.max(self.now), self.key_lifetime);
         KeyUsage { kept: usage.kept + self.unsettled_keys(), ..usage }
     }
 
     /// Returns about how much memory idempotency keys and effects take. Copies share it.
     pub fn key_bytes(&self) -> usize {
-        self.keys.bytes() + self.effects.encoded_bytes()
+        self.tables.each().iter().map(|table| table.bytes_in_memory()).sum()
     }
 
     pub(crate) fn saved_key_bytes(&self) -> usize {
-        self.keys.encoded_bytes() + self.effects.encoded_bytes()
+        self.tables.each().iter().map(|table| table.bytes_in_snapshot()).sum()
     }
 
     pub(super) fn expire_keys(&mut self) {
-        self.keys.expire_before(earlier(self.now, self.key_lifetime));
+        self.tables.keys.expire_before(earlier(self.now, self.key_lifetime));
     }
 
     pub(super) fn drop_renewed_keys(&mut self, after: &[u8]) -> Reply {
         self.expire_keys();
         let oldest_kept = earlier(self.now, self.key_lifetime);
-        let next = self.keys.remove_renewed(oldest_kept, after, EXAMINED_MAX);
-        encode_reply(&mut self.scratch, &next, true)
+        let next = self.tables.keys.remove_renewed(oldest_kept, after, EXAMINED_MAX);
+        encode_reply(&mut self.local.scratch, &next, true)
     }
 
     /// Calls `execute`, unless the key is known.
@@ -97,12 +97,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if repeats_until_done(&key) && self.versions.undoes_failures() {
             // This reply replaces that of an earlier failure.
-            self.keys.forget(&key);
+            self.tables.keys.forget(&key);
         }
         if !self.versions.keeps_keys_for_a_day() {
-            self.keys.remember_in_first_release(&key, digest, reply.clone(), self.now)
+            self.tables.keys.remember_in_first_release(&key, digest, reply.clone(), self.now)
         } else {
-            self.keys.remember(&key, digest, reply.clone(), self.now)
+            self.tables.keys.remember(&key, digest, reply.clone(), self.now)
         }
         reply
     }
@@ -133,7 +133,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let is_scoped = self.state_type.is_family && self.versions.scopes_keys();
         match split_key(command) {
             // A key that an earlier version has stored counts for the whole group until it expires.
-            Some((state, _)) if is_scoped && !self.keys.contains(&key) => {
+            Some((state, _)) if is_scoped && !self.tables.keys.contains(&key) => {
                 Cow::Owned(self.key_of_state(state, &key))
             }
             Some(_) | None => key,
@@ -150,7 +150,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns the reply to a repeat; `None` if the key is new.
     pub(super) fn first_reply(&self, key: &[u8], digest: u128, command: &[u8]) -> Option<Reply> {
-        let reply = self.keys.find_reply(key, digest)?;
+        let reply = self.tables.keys.find_reply(key, digest)?;
         let has_failed = match &reply {
             Ok(reply) => is_encoded_error(reply),
             Err(rejection) => *rejection == Rejection::Panicked,
@@ -162,7 +162,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Some(reply);
         }
         // PBFT has a digest of its own, and the key may come from a backup under another protocol.
-        let (known, first) = self.keys.get(key)?;
+        let (known, first) = self.tables.keys.get(key)?;
         let digests = [twox_hash::XxHash3_128::oneshot(command), keyed_digest(command)];
         Some(if digests.contains(&known) { first } else { reply })
     }

@@ -296,7 +296,7 @@ impl Keys {
     }
 
     /// Encodes the keys of a span from the number `next` on. Also returns whether that were all.
-    pub(super) fn read_span(
+    pub(super) fn encode_span(
         &self,
         layout: Layout,
         span: &Span,
@@ -360,7 +360,7 @@ impl Keys {
         self.log.iter().next().is_some_and(|(_, oldest)| !has_scope(&unpacked(&oldest.key)))
     }
 
-    /// Adds what [`Self::read_span`] has encoded. With `oldest_kept`, the keys keep their age, and
+    /// Adds what [`Self::encode_span`] has encoded. With `oldest_kept`, the keys keep their age, and
     /// those from before that time are left out.
     pub(super) fn add_moved(
         &mut self,
@@ -668,7 +668,7 @@ mod tests {
         let merge = |source: &Keys, youngest: u64| {
             let mut target = Keys::default();
             target.remember(&name(youngest), 1, reply(youngest), WallTime(youngest));
-            let (page, _) = source.read_span(Layout::Hash, &Span::default(), &mut 0, &mut 99_999);
+            let (page, _) = source.encode_span(Layout::Hash, &Span::default(), &mut 0, &mut 99_999);
             target.add_moved(page, Some(WallTime(2))).unwrap();
             target
         };

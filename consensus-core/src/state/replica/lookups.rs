@@ -10,11 +10,11 @@
 //! second request. So the group stores nothing, and any replica can answer that request.
 
 use super::{AnyState, Rejection, Replica};
-use crate::state::mutant::Mutant;
 use crate::{
     base::msgpack::{COMMAND_DEPTH_MAX, is_deeper},
     state::{
         index::{Lookup, LookupAnswer, Reader, Refusal},
+        mutant::Mutant,
         request::with_key,
         spans::Span,
     },
@@ -50,7 +50,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return Err(Rejection::Locked);
             }
         } else {
-            let holders = self.transactions.holders_where(&is_covered);
+            let holders = self.tables.transactions.holders_where(&is_covered);
             if !holders.is_empty() && !self.bugs.has(Mutant::LookupIgnoresLocks) {
                 return Ok(LookupAnswer::Await(holders));
             }

@@ -40,6 +40,7 @@ mod receipts;
 pub(crate) mod repair;
 mod saved;
 mod sessions;
+mod side_tables;
 mod size;
 mod size_sample;
 mod spans;
@@ -84,8 +85,8 @@ pub use undo::{Spare, Step as CommandStep, Steps};
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
-    keys::Keys,
     sessions::{RequestCheck, Sessions},
+    side_tables::{Ages, SideTables},
 };
 #[doc(hidden)]
 pub use super::any_state::{Cause, Observed, Observer};
@@ -110,12 +111,11 @@ use crate::{
         process::GroupId,
     },
     state::{
-        effects::Tables,
         history::{Additions, Builds, Claim, History},
         reply::encode_reply,
         spans::{Mutant as HandOverMutant, Step},
         state_machine::Cx,
-        transaction::{Parts, TransactionTable},
+        transaction::Parts,
     },
 };
 
@@ -129,7 +129,6 @@ pub struct Replica<S: ?Sized> {
     index_offset: u64,
     now: WallTime,
     sessions: Sessions,
-    keys: Keys,
     unsettled: Option<Box<commuting::Unsettled>>,
     key_lifetime: Duration,
     program: Program,
@@ -139,37 +138,43 @@ pub struct Replica<S: ?Sized> {
     fields: Vec<String>,
     /// The fields of the state that keep their values; `None` if all do.
     kept_fields: Option<Vec<String>>,
-    /// One of the other fields, if a command has written to it since the server last looked.
-    pub(crate) discarded_field: Option<&'static str>,
-    /// The same, if the command was refused for it.
-    pub(crate) refused_field: Option<&'static str>,
     history: History,
     /// What this program has added to the schema in `history`.
     additions: Additions,
     builds: Option<Builds>,
     last_command: Index,
-    spares: undo::Spares,
     /// The entries that all replicas of the group skip.
     passed_over: BTreeSet<Index>,
     stopped: Option<Box<Stopped>>,
-    transactions: TransactionTable,
-    effects: Tables,
+    tables: SideTables,
+    pub(crate) local: Local,
     region: Option<Box<spans::RegionState>>,
     repair: Option<Box<repair::Pieces>>,
-    size_sample: Option<Box<size_sample::SizeSample>>,
     hand_over_bugs: Bugs<HandOverMutant>,
-    /// Only the simulation of a service observes a replica. It does not observe copies.
-    pub(crate) observation: Option<Box<Observation>>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
     notes_parts: bool,
     /// Whether `machine` is a [`StoredStates`]. Asking it would cost each command a virtual call.
     is_on_disk: bool,
-    /// The buffer in which replies are encoded.
-    scratch: Vec<u8>,
     bugs: Bugs<Mutant>,
     /// It is the last field, so that it can be a trait object.
     machine: S,
+}
+
+/// What a replica keeps only for its own process. A copy begins without it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Local {
+    /// A field that does not keep its value, if a command has written to it since the server last
+    /// looked.
+    pub(crate) discarded_field: Option<&'static str>,
+    /// The same, if the command was refused for it.
+    pub(crate) refused_field: Option<&'static str>,
+    spares: undo::Spares,
+    size_sample: Option<Box<size_sample::SizeSample>>,
+    /// The buffer in which replies are encoded.
+    scratch: Vec<u8>,
+    /// Only the simulation of a service observes a replica. It does not observe copies.
+    pub(crate) observation: Option<Box<Observation>>,
 }
 
 /// The content of an entry after it was read.
@@ -197,32 +202,25 @@ impl Replica<()> {
             index_offset: 0,
             now: WallTime::default(),
             sessions: Sessions::default(),
-            keys: Keys::default(),
             unsettled: None,
             key_lifetime: KEY_LIFETIME,
             program: state_type.program,
             versions: Versions::FIRST,
             fields: Vec::new(),
             kept_fields: None,
-            discarded_field: None,
-            refused_field: None,
             history: History::default(),
             additions: Additions::default(),
             builds: None,
             last_command: Index::ZERO,
-            spares: undo::Spares::default(),
             passed_over: BTreeSet::new(),
             stopped: None,
-            transactions: TransactionTable::default(),
-            effects: Tables::default(),
+            tables: SideTables::default(),
+            local: Local::default(),
             region: None,
             repair: None,
-            size_sample: None,
             hand_over_bugs: Bugs::default(),
-            observation: None,
             notes_parts: state_type.has_transactions(),
             is_on_disk: false,
-            scratch: Vec::new(),
             bugs: Bugs::default(),
             machine: (),
         }
@@ -236,32 +234,25 @@ impl Replica<()> {
             index_offset: self.index_offset,
             now: self.now,
             sessions: self.sessions,
-            keys: self.keys,
             unsettled: self.unsettled,
             key_lifetime: self.key_lifetime,
             program: self.program,
             versions: self.versions,
             fields: self.fields,
             kept_fields: self.kept_fields,
-            discarded_field: self.discarded_field,
-            refused_field: self.refused_field,
             history: self.history,
             additions: self.additions,
-            builds: self.builds.clone(),
+            builds: self.builds,
             last_command: self.last_command,
-            spares: self.spares,
             passed_over: self.passed_over,
             stopped: self.stopped,
-            transactions: self.transactions,
-            effects: self.effects,
+            tables: self.tables,
+            local: self.local,
             region: self.region,
             repair: self.repair,
-            size_sample: self.size_sample,
             hand_over_bugs: self.hand_over_bugs,
             notes_parts: self.notes_parts,
             is_on_disk: self.is_on_disk,
-            scratch: self.scratch,
-            observation: self.observation,
             bugs: self.bugs,
             machine,
         }
@@ -292,32 +283,25 @@ impl AnyReplica {
             index_offset: self.index_offset,
             now: self.now,
             sessions: self.sessions.clone(),
-            keys: self.keys.clone(),
             unsettled: self.unsettled.clone(),
             key_lifetime: self.key_lifetime,
             program: self.program,
             versions: self.versions,
             fields: self.fields.clone(),
             kept_fields: self.kept_fields.clone(),
-            discarded_field: None,
-            refused_field: None,
             history: self.history.clone(),
             additions: self.additions.clone(),
             builds: self.builds.clone(),
             last_command: self.last_command,
-            spares: undo::Spares::default(),
             passed_over: self.passed_over.clone(),
             stopped: self.stopped.clone(),
-            transactions: self.transactions.clone(),
-            effects: self.effects.clone(),
+            tables: self.tables.clone(),
+            local: Local::default(),
             region: self.region.clone(),
             repair: self.repair.clone(),
-            size_sample: None,
             hand_over_bugs: self.hand_over_bugs,
             notes_parts: self.notes_parts,
             is_on_disk: self.is_on_disk,
-            scratch: Vec::new(),
-            observation: None,
             bugs: self.bugs,
             machine: (),
         }
@@ -328,10 +312,12 @@ impl AnyReplica {
     #[must_use]
     pub fn lend(&mut self) -> Box<Self> {
         let sessions = mem::take(&mut self.sessions);
-        let keys = mem::take(&mut self.keys);
+        let keys = mem::take(&mut self.tables.keys);
         let mut machine = (self.state_type.default)();
         machine.exchange(&mut self.machine);
-        machine.into_replica(Replica { sessions, keys, ..self.copy_without_state() })
+        let mut lent = Replica { sessions, ..self.copy_without_state() };
+        lent.tables.keys = keys;
+        machine.into_replica(lent)
     }
 
     /// Takes back what [`lend`](Self::lend) has moved out.
@@ -342,7 +328,7 @@ impl AnyReplica {
         assert!(self.applied == lent.applied, "nothing is applied while the state is lent");
         self.machine.exchange(&mut lent.machine);
         self.sessions = mem::take(&mut lent.sessions);
-        self.keys = mem::take(&mut lent.keys);
+        self.tables.keys = mem::take(&mut lent.tables.keys);
     }
 }
 
@@ -364,7 +350,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
         self.bugs = bugs;
         self.sessions.bugs = bugs;
-        self.keys.bugs = bugs;
+        self.tables.keys.bugs = bugs;
     }
 
     /// Returns the type of the state machine.
@@ -420,7 +406,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether a command of the last entry has failed, outside of a transaction.
     pub(crate) fn has_failure(&self) -> bool {
-        self.spares.has_failure
+        self.local.spares.has_failure
     }
 
     /// Returns why the replica has stopped applying entries, if it has.
@@ -451,7 +437,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return None;
         }
         assert!(decided.index == self.applied.next(), "decided entries are applied in order");
-        self.spares.has_failure = false;
+        self.local.spares.has_failure = false;
         let key = decided.command.as_deref().and_then(commuting_key);
         if key.is_none() {
             self.on_barrier();
@@ -585,7 +571,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn advance_time(&mut self, to: WallTime) {
         let by = to.0.saturating_sub(self.now.0);
         if by > 0 {
-            self.keys.extend_lifetime(by);
+            self.tables.keys.extend_lifetime(by);
             self.sessions.extend_lifetime(by);
         }
         self.now = WallTime(self.now.0 + by);
@@ -593,15 +579,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Replies with the index of the entry, or with `None` if some old events had to stay.
     fn drop_expired(&mut self, history_age: Option<Duration>) -> Reply {
-        self.expire_keys();
         self.sessions.expire(self.now);
+        let ages = Ages {
+            oldest_key: keys::earlier(self.now, self.key_lifetime),
+            oldest_history: history_age.map(|age| keys::earlier(self.now, age)),
+        };
         let mut is_complete = true;
-        if let Some(age) = history_age {
-            let oldest_kept = keys::earlier(self.now, age);
-            is_complete = self.effects.drop_events_before(oldest_kept);
+        for table in self.tables.each_mut() {
+            is_complete &= table.drop_expired(ages);
+        }
+        if let Some(oldest_kept) = ages.oldest_history {
             self.machine.drop_history(oldest_kept, self.now);
         }
-        encode_reply(&mut self.scratch, &is_complete.then_some(self.applied.0), true)
+        encode_reply(&mut self.local.scratch, &is_complete.then_some(self.applied.0), true)
     }
 
     #[inline(never)]
@@ -609,19 +599,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match command {
             // The leader sends it again after the hand-over.
             GroupCommand::Raise { .. } if !self.may_raise() => {
-                encode_reply(&mut self.scratch, &self.versions.program, true)
+                encode_reply(&mut self.local.scratch, &self.versions.program, true)
             }
             GroupCommand::Repair(step) => self.execute_repair_step(step),
             GroupCommand::HandOver(step) => self.execute_step(step, None),
             GroupCommand::Raise { to, fields } => {
                 if !self.versions.keeps_keys_for_a_day() && to.keeps_keys_for_a_day() {
-                    self.keys.unquote();
+                    self.tables.keys.unquote();
                 }
                 self.note_former_homes(to.framework);
-                if !self.knows_effects() && to.has_effects() {
+                if !self.versions.has_effects() && to.has_effects() {
                     // The group may come from a backup whose cluster has gone on to draw numbers.
-                    self.effects.numbers.counter = self.applied.0;
-                    self.effects.numbers.origin = self.now.0 as u32;
+                    self.tables.effects.numbers.counter = self.applied.0;
+                    self.tables.effects.numbers.origin = self.now.0 as u32;
                 }
                 if to.program > self.versions.program || self.fields.is_empty() {
                     self.fields = fields;
@@ -629,14 +619,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.versions.framework = self.versions.framework.max(to.framework);
                 self.versions.program = self.versions.program.max(to.program);
                 self.update_kept_fields();
-                self.transactions.note_change(&Parts::All, self.applied);
-                encode_reply(&mut self.scratch, &self.versions.program, true)
+                self.tables.transactions.note_change(&Parts::All, self.applied);
+                encode_reply(&mut self.local.scratch, &self.versions.program, true)
             }
             // Nothing is left to do: the replica has skipped that entry already.
-            GroupCommand::PassOver { index } => encode_reply(&mut self.scratch, &index.0, true),
+            GroupCommand::PassOver { index } => {
+                encode_reply(&mut self.local.scratch, &index.0, true)
+            }
             GroupCommand::Advance { to } => {
                 self.advance_time(to);
-                encode_reply(&mut self.scratch, &self.now.0, true)
+                encode_reply(&mut self.local.scratch, &self.now.0, true)
             }
             // Only a faulty replica sends it so early. A snapshot could not keep it.
             GroupCommand::KeyLifetime(_) if !self.versions.has_key_settings() => {
@@ -646,7 +638,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.expire_keys();
                 self.key_lifetime = lifetime;
                 self.expire_keys();
-                encode_reply(&mut self.scratch, &(), true)
+                encode_reply(&mut self.local.scratch, &(), true)
             }
             GroupCommand::Claim(_) => Err(Rejection::Malformed),
             GroupCommand::JumpNumbers => self.jump_numbers(),

@@ -40,9 +40,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.counts_from_zero() {
             let first = self.now.0.saturating_mul(1_000).max(JUMPED_INDEX_MIN);
             self.index_offset = first - self.applied.0;
-            self.effects.numbers.counter = self.effects.counter().max(first);
+            self.tables.effects.numbers.counter = self.tables.effects.counter().max(first);
         }
-        encode_reply(&mut self.scratch, &(), true)
+        encode_reply(&mut self.local.scratch, &(), true)
     }
 
     pub(super) fn put_index_offset(&self, out: &mut Vec<u8>) {

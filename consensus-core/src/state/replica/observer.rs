@@ -25,7 +25,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Notes the command that is about to run. It is decoded by then, so its bytes are kept here.
     #[inline]
     pub(super) fn note_for_observer(&mut self, command: &[u8], cause: Cause) {
-        if let Some(observation) = &mut self.observation {
+        if let Some(observation) = &mut self.local.observation {
             observation.command = command.to_vec();
             observation.cause = cause;
         }
@@ -33,7 +33,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     #[cold]
     pub(super) fn tell_observer(&self, reply: Result<&[u8], Rejection>) {
-        let Some(Observation { observer, cause, command }) = self.observation.as_deref() else {
+        let Some(Observation { observer, cause, command }) = self.local.observation.as_deref()
+        else {
             return;
         };
         let copy_state = &|| copy_for(&self.machine, command);

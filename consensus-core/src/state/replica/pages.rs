@@ -5,6 +5,7 @@
 
 use std::{
     borrow::Cow,
+    iter::Peekable,
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AnyState, Replica, StopReason,
+    side_tables::Moved,
     spans::{Changes, RegionState},
 };
 use crate::{
@@ -36,9 +38,9 @@ pub(crate) struct CopyCursor {
     /// Whether that pass has ended.
     has_all_keys: bool,
     /// The number of the next record in the table of idempotency keys.
-    idempotency_key: u64,
+    pub(super) idempotency_key: u64,
     /// The last revisions of events, messages and dead letters.
-    revisions: [u64; 3],
+    pub(super) revisions: [u64; 3],
 }
 
 impl CopyCursor {
@@ -48,17 +50,17 @@ impl CopyCursor {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Page {
+pub(super) struct Page {
     time: WallTime,
     /// The version in which the encoding of the states last changed.
     form: u32,
     /// Each key with an encoded family that has only this key's state, or is empty if the key has
     /// none. The key's timers are in `items`.
     states: Vec<(String, Bytes)>,
-    items: Vec<Item>,
-    idempotency_keys: Bytes,
+    pub(super) items: Vec<Item>,
+    pub(super) idempotency_keys: Bytes,
     /// In the last page: the counter of effects, and what else is known of them.
-    last: Option<(u64, Remainder)>,
+    pub(super) last: Option<(u64, Remainder)>,
 }
 
 /// A page with its decoded states.
@@ -74,21 +76,28 @@ impl<S: AnyState + ?Sized> Replica<S> {
         &'a self,
         first: &str,
     ) -> impl Iterator<Item = Cow<'a, str>> + use<'a, S> {
-        let mut states = self.state_keys(first).peekable();
-        let mut timers = self.effects.timers.keys_from(first).map(Cow::Owned).peekable();
-        // Both lists are sorted. A key that is in both is returned once.
+        let of_tables = self.tables.each().map(|table| {
+            Box::new(table.keys_from(first).map(Cow::Owned))
+                as Box<dyn Iterator<Item = Cow<'a, str>>>
+        });
+        let lists = of_tables.into_iter().chain([self.state_keys(first)]);
+        let mut lists = Vec::from_iter(lists.map(Iterator::peekable));
+        // All lists are sorted. A key that is in several is returned once.
         std::iter::from_fn(move || {
-            let key = states.peek().into_iter().chain(timers.peek()).min()?.clone();
-            states.next_if_eq(&key);
-            timers.next_if_eq(&key);
+            let key = lists.iter_mut().filter_map(Peekable::peek).min()?.clone();
+            for list in &mut lists {
+                list.next_if_eq(&key);
+            }
             Some(key)
         })
     }
 
     pub(super) fn remove_key(&mut self, key: &str) {
-        self.spares.forget(key);
+        self.local.spares.forget(key);
         self.machine.remove_state(key);
-        self.effects.timers.cancel_all_of(key.as_bytes());
+        for table in self.tables.each_mut() {
+            table.remove_key(key);
+        }
     }
 
     /// Encodes the next page that the source of the hand-over `id` sends, of about `bytes`, and
@@ -106,25 +115,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut changes = self.take_changes(id).ok_or("the leader has changed")?;
         let mut page = Page { time: self.now, form: self.program.form(), ..Page::default() };
         let mut room = bytes;
-        let layout = self.layout();
         let span = changes.span.clone();
+        let moved = Moved { layout: self.layout(), span: &span };
+        let tables = self.tables.each();
         // Each kind of data is read only when the kinds before it have been read to their end.
-        let mut has_read_all = self.add_unread_keys(&mut page, &mut room, cursor, &mut changes)?;
-        if has_read_all {
-            (page.idempotency_keys, has_read_all) =
-                self.keys.read_span(layout, &span, &mut cursor.idempotency_key, &mut room);
-        }
-        if has_read_all {
-            let revisions = &mut cursor.revisions;
-            has_read_all =
-                self.effects.read_span(layout, &span, revisions, &mut room, &mut page.items);
-        }
-        if has_read_all {
-            has_read_all = self.add_changed_keys(&mut page, &mut room, &mut changes)?;
-        }
+        let has_read_all = self.add_unread_keys(&mut page, &mut room, cursor, &mut changes)?
+            && tables.iter().all(|table| table.read_span(moved, cursor, &mut page, &mut room))
+            && self.add_changed_keys(&mut page, &mut room, &mut changes)?;
         // A frozen span does not change any more, so this page is the last one.
         if has_read_all && is_frozen {
-            page.last = Some((self.effects.counter(), self.effects.remainder(layout, &span)));
+            for table in tables {
+                table.read_frozen(moved, &mut page);
+            }
         }
         if let Some(region) = &mut self.region {
             region.changes = Some(changes);
@@ -204,9 +206,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             encoded.map_err(|reason| format!("the state of {key:?} cannot be copied: {reason}"))?;
         *room = room.saturating_sub(key.len() + state.len());
         page.states.push((key.to_owned(), state.into()));
-        for timer in self.effects.timers.of_key(key.as_bytes()) {
-            *room = room.saturating_sub(timer.encoded().len());
-            page.items.push(timer.into_owned());
+        for table in self.tables.each() {
+            *room = room.saturating_sub(table.read_key(key, page));
         }
         Ok(())
     }
@@ -240,12 +241,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn store_page(
         &mut self,
         region: &mut RegionState,
-        ReadPage { page, states }: ReadPage,
+        ReadPage { mut page, states }: ReadPage,
     ) -> Result<(), &'static str> {
         region.pieces.clear();
-        let (counter, remainder) = page.last.unzip();
+        let counter = page.last.as_ref().map_or(0, |(counter, _)| *counter);
         // Time and revisions must not go back for the keys that move here.
-        self.raise(page.time, counter.unwrap_or(0));
+        self.raise(page.time, counter);
         for ((key, _), mut state) in page.states.iter().zip(states) {
             // An earlier page may have brought a state or timers that were deleted since.
             if !self.hand_over_bugs.has(Mutant::DeletesForgotten) {
@@ -260,7 +261,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         let oldest_kept = super::keys::earlier(self.now, self.key_lifetime);
         let oldest_kept = self.versions.keeps_age_of_keys().then_some(oldest_kept);
-        self.keys.add_moved(page.idempotency_keys, oldest_kept).or(Err("a page is damaged"))?;
-        self.effects.stage(&mut region.staged, page.items, remainder)
+        for table in self.tables.each_mut() {
+            table.store_page(&mut page, &mut region.staged, oldest_kept)?;
+        }
+        Ok(())
     }
 }

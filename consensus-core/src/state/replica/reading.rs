@@ -323,7 +323,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// keys. Such an entry must be refused, since no key is removed within its lifetime.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
         let room = limit.saturating_sub(self.unsettled_keys());
-        let are_keys_many = self.keys.len() >= room && self.versions.keeps_keys_for_a_day();
+        let are_keys_many = self.tables.keys.len() >= room && self.versions.keeps_keys_for_a_day();
         if !are_keys_many && self.machine.own_keys(self.now) < limit {
             return false;
         }
@@ -332,7 +332,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let Some(command) = body.command() else { return false };
         let is_full_for = |key: &[u8]| {
             are_keys_many
-                && self.keys.is_full_for(key, room, earlier(now, self.key_lifetime))
+                && self.tables.keys.is_full_for(key, room, earlier(now, self.key_lifetime))
                 && self.unsettled.as_ref().is_none_or(|unsettled| !unsettled.keys.contains_key(key))
         };
         if let Some(batch) = Batch::in_command(command) {

@@ -119,12 +119,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 state.keep_fields(kept);
             }
             self.machine.erased().replace_state(&key, &mut *state);
-            if let Some(sample) = &mut self.size_sample {
-                sample.note_change(key.as_bytes());
-            }
+            self.note_changed_key(key.as_bytes());
         }
         // Watches and transactions that have read before this entry must read again.
-        self.transactions.note_change(&Parts::All, self.applied);
+        self.tables.transactions.note_change(&Parts::All, self.applied);
         Ok(to_compact(&Some(self.applied.0)))
     }
 

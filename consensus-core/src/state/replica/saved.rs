@@ -31,6 +31,7 @@ use super::{
     group_command::{put_fields, take_fields},
     keys::Keys,
     sessions::Sessions,
+    side_tables::SideTables,
 };
 use crate::{
     base::{
@@ -87,9 +88,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn write_up_to_state(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.write_tables(out)?;
-        if self.knows_effects() {
-            self.effects.write(&self.transactions.counters(), out)?;
+        // The format interleaves the tables, so they are named here. A new one needs its section.
+        let SideTables { keys, effects, transactions } = &self.tables;
+        self.write_tables(keys, out)?;
+        if self.versions.has_effects() {
+            effects.write(&transactions.counters(), out)?;
         }
         Ok(())
     }
@@ -101,9 +104,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Writes the tables, preceded by their length. The keys may be too many for a buffer.
-    fn write_tables(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_tables(&self, keys: &Keys, out: &mut dyn Write) -> io::Result<()> {
         let [head, tail] = self.tables_around_keys();
-        let keys = &self.keys;
         let length = head.len() + keys.encoded_bytes() + tail.len();
         write_length_of_tables(length as u64, out)?;
         out.write_all(&head)?;
@@ -177,13 +179,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.history.unconfirmed = Default::default();
         // A copy of a cluster must not draw the numbers of the original. But a prepared branch
         // must get those of its trial.
-        if self.transactions.prepared_at().next().is_none() {
+        if self.tables.transactions.prepared_at().next().is_none() {
             self.history.secret = None;
         }
         self.forget_spares();
         self.machine.enter_cluster(index.0, self.versions);
-        if self.knows_effects() {
-            self.effects.begin_new_cluster(index.0);
+        for table in self.tables.each_mut() {
+            table.begin_new_cluster(index, self.versions);
         }
     }
 
@@ -195,8 +197,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         keeps_keys: bool,
     ) -> Result<u32, RestoreError> {
         let form = self.load_up_to_effects(input, keeps_keys)?;
-        if self.knows_effects() {
-            self.transactions.set_counters(self.effects.read(input, keeps_keys)?);
+        if self.versions.has_effects() {
+            self.tables.transactions.set_counters(self.tables.effects.read(input, keeps_keys)?);
         }
         Ok(form)
     }
@@ -214,8 +216,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.now = WallTime(tables.take(&mut take_u64)?);
         tables.take(&mut |input| self.sessions.take(input))?;
         for _ in 0..tables.take(&mut take_u32)? {
-            tables
-                .take(&mut |input| Keys::take_one(keeps_keys.then_some(&mut self.keys), input))?;
+            tables.take(&mut |input| {
+                Keys::take_one(keeps_keys.then_some(&mut self.tables.keys), input)
+            })?;
         }
         tables.read_more(u64::MAX)?;
         let form = self.take_versions(&mut tables.buffer)?;
@@ -259,7 +262,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let keys = input.limit().saturating_sub(tail.len() as u64);
         io::copy(&mut (&mut input).take(keys), &mut io::sink())?;
         input.read_to_end(&mut former)?;
-        if self.knows_effects() {
+        if self.versions.has_effects() {
             io::copy(&mut Tables::section(saved)?, &mut io::sink())?;
         }
         Ok(former == [head, tail].concat())
@@ -283,7 +286,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
         if versions.has_transactions() {
-            self.transactions.put(*versions, out);
+            self.tables.transactions.put(*versions, out);
         }
         if versions.has_claims() {
             put_bytes(out, &to_compact(&self.history));
@@ -312,7 +315,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Ok(())
         })?;
         if self.versions.has_transactions() && !input.is_empty() {
-            self.transactions.take(
+            self.tables.transactions.take(
                 input,
                 self.state_type,
                 self.group,

@@ -68,7 +68,7 @@ impl AnyReplica {
         }
         // A hand-over adds and removes states without any command.
         let hand_over = self.ownership().map_or(0, |ownership| ownership.last);
-        let known = self.size_sample.take().filter(|sample| sample.hand_over == hand_over);
+        let known = self.local.size_sample.take().filter(|sample| sample.hand_over == hand_over);
         let mut sample = known.unwrap_or_else(|| Box::new(SizeSample::new(hand_over)));
         if sample.is_round_over() {
             sample.begin_round();
@@ -98,13 +98,13 @@ impl AnyReplica {
             sample.renew_if_thin(self.machine.key_count());
         }
         let is_done = sample.is_round_over();
-        self.size_sample = Some(sample);
+        self.local.size_sample = Some(sample);
         is_done
     }
 
     /// Frees what [`Self::measure_states`] has found out.
     pub(crate) fn forget_sizes(&mut self) {
-        self.size_sample = None;
+        self.local.size_sample = None;
     }
 
     fn is_in_hand_over(&self) -> bool {
@@ -135,12 +135,12 @@ impl AnyReplica {
         Some(Size {
             epoch: self.epoch(),
             keys: self.machine.key_count() as u64,
-            bytes: weights.values().sum::<u64>() + self.effects.outbox().bytes() as u64,
+            bytes: weights.values().sum::<u64>() + self.tables.effects.outbox().bytes() as u64,
             middle: middle(self.layout(), &weights),
             largest,
             call_middle: if hot_key.is_some() { None } else { middle(self.layout(), &calls) },
             hot_key,
-            splits_keys: self.removes_moved_keys() && !self.keys.has_shared_keys(),
+            splits_keys: self.versions.removes_moved_keys() && !self.tables.keys.has_shared_keys(),
             is_finished: has_finished && self.owns_nothing(),
             ..Size::default()
         })
@@ -151,7 +151,7 @@ impl AnyReplica {
         let of_states = self.sizes().into_iter().flat_map(SizeSample::weights);
         let mut weights: SortedMap<_, _> =
             of_states.map(|(key, bytes)| (key.to_owned(), bytes)).collect();
-        let timers = &self.effects.timers;
+        let timers = &self.tables.effects.timers;
         let timers_max = if self.is_on_disk() { TIMER_SAMPLES } else { TIMERS_MAX };
         // Each timer in an evenly spaced sample stands for an equal share of all timers' bytes.
         let stride = timers.totals().count.clamp(1, timers_max).div_ceil(TIMER_SAMPLES);
@@ -164,7 +164,7 @@ impl AnyReplica {
     }
 
     fn sizes(&self) -> Option<&SizeSample> {
-        self.stored_states().map(StoredStates::sizes).or(self.size_sample.as_deref())
+        self.stored_states().map(StoredStates::sizes).or(self.local.size_sample.as_deref())
     }
 
     /// Returns the encoded length of a state. If encoding fails or panics, the bytes so far count.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply, pages::ReadPage,
-    transaction_keys::FORMER_HOMES,
+    side_tables::Removal, transaction_keys::FORMER_HOMES,
 };
 #[cfg(feature = "mutants")]
 use crate::base::bug_switch::Bugs;
@@ -185,21 +185,29 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether [`Self::enter`] has anything to do.
     #[inline]
     pub(super) fn looks_at_keys(&self) -> bool {
-        self.region.is_some() || self.size_sample.is_some() || self.observation.is_some()
+        self.region.is_some()
+            || self.local.size_sample.is_some()
+            || self.local.observation.is_some()
     }
 
-    /// Notes that a command may change the state of its key. The sample from which the group's size
-    /// is estimated must then measure it again. If a hand-over is copying the key from this
-    /// replica, a later page must carry it again.
+    /// Notes that a command may change the state of its key.
     #[inline]
     fn note_changed(&mut self, command: &[u8]) {
-        if let Some(sample) = &mut self.size_sample
+        if self.looks_at_keys()
             && let Some((key, _)) = split_key(command)
         {
+            self.note_changed_key(key);
+        }
+    }
+
+    /// Notes that the state of a key may change. The sample from which the group's size is estimated
+    /// must then measure it again. If a hand-over is copying the key from this replica, a later page
+    /// must carry it again.
+    pub(super) fn note_changed_key(&mut self, key: &[u8]) {
+        if let Some(sample) = &mut self.local.size_sample {
             sample.note_change(key);
         }
         if let Some(RegionState { own, changes: Some(changes), .. }) = self.region.as_deref_mut()
-            && let Some((key, _)) = split_key(command)
             && own.layout.is_in(key, &changes.span)
         {
             changes.keys.insert(String::from_utf8_lossy(key).into_owned());
@@ -249,9 +257,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         self.check_transaction_keys(command)?;
         let is_copying = self.region.as_ref().is_some_and(|region| region.changes.is_some());
-        if is_copying || self.size_sample.is_some() {
+        if is_copying || self.local.size_sample.is_some() {
             // A commit also applies the calls that an earlier entry has prepared.
-            let committed = self.transactions.calls_committed_by(command);
+            let committed = self.tables.transactions.calls_committed_by(command);
             let calls = [command.calls(), committed].concat();
             for Call::Command(operation) | Call::Query(operation) in calls {
                 self.note_changed(&operation);
@@ -300,7 +308,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Deliver { .. } => self.check_span(&Span::default(), true),
             EffectCommand::DeliverWithin { spans, .. } => self.check_span(&spans.receivers, true),
             EffectCommand::RetryLetter(revision) | EffectCommand::DropLetter(revision) => {
-                match self.effects.dead_letters.find(*revision) {
+                match self.tables.effects.dead_letters.find(*revision) {
                     Some(letter) => self.check_operation(letter.value(), true),
                     None => Ok(()),
                 }
@@ -317,7 +325,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         else {
             return false;
         };
-        !self.transactions.has_lock_where(&|key| layout.is_in(key.as_bytes(), &given.span))
+        !self.tables.transactions.has_lock_where(&|key| layout.is_in(key.as_bytes(), &given.span))
             || self.hand_over_bugs.has(Mutant::LocksIgnored)
     }
 }
@@ -330,14 +338,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
             versions: self.versions,
             fields: self.fields.clone(),
             key_lifetime: self.key_lifetime,
-            origin: self.effects.numbers.origin,
+            origin: self.tables.effects.numbers.origin,
             time: Some(self.now),
         }
     }
 
     /// Returns the numbers that must not go back for the keys of a span when that moves.
     pub(crate) fn counters(&self) -> Counters {
-        Counters { index: self.seen_index().0, time: self.now, revision: self.effects.counter() }
+        Counters {
+            index: self.seen_index().0,
+            time: self.now,
+            revision: self.tables.effects.counter(),
+        }
     }
 
     /// Notes from now on which keys of a span change.
@@ -356,7 +368,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn execute_step(&mut self, step: Step, page: Option<ReadPage>) -> Reply {
         // Snapshots keep the ownership only from the framework's version with effects on, so
         // earlier steps are refused. `Expect` is exempt, since it gives a new region its versions.
-        let is_too_early = !self.knows_effects() && !matches!(step.action, Action::Expect(..));
+        let is_too_early =
+            !self.versions.has_effects() && !matches!(step.action, Action::Expect(..));
         if !self.state_type.is_family || is_too_early {
             return Err(Rejection::Malformed);
         }
@@ -370,6 +383,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 .unwrap_or_else(|reason| Progress::Failed(reason.to_owned())),
         };
         self.region = Some(region);
+        let raised = self.counters();
+        assert!(raised.index >= counters.index, "the index that commands see never falls");
+        assert!(raised.time >= counters.time, "the time in the log never goes back");
+        assert!(raised.revision >= counters.revision, "revisions never fall");
         Ok(to_compact(&progress))
     }
 
@@ -389,7 +406,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match action {
             Action::Begin(_) => {
                 self.expire_keys();
-                if self.keys.contains(FORMER_HOMES) {
+                if self.tables.keys.contains(FORMER_HOMES) {
                     return Err("idempotency keys of an earlier release must first expire");
                 }
             }
@@ -397,7 +414,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Action::Expect(_, rules) if next.span.is_none() => {
                 self.fields = rules.fields;
                 self.key_lifetime = rules.key_lifetime;
-                self.effects.numbers.origin = rules.origin;
+                self.tables.effects.numbers.origin = rules.origin;
                 self.set_versions(rules.versions);
             }
             Action::Expect(_, rules) if rules.versions != self.versions => {
@@ -417,8 +434,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             },
             Action::Release => {
                 region.changes = None;
-                // The target sends the messages of the released span from now on.
-                self.effects.keep_messages(&next);
+                self.keep_only(&next, Removal::Release);
             }
             Action::Activate(counters) => self.activate(region, counters),
             Action::Abort => region.changes = None,
@@ -431,9 +447,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if next.epoch != region.own.epoch {
             // Streams and transactions that have read before this entry must ask again.
-            self.effects.next_revision();
-            self.transactions.note_change(&Parts::All, self.applied);
+            self.tables.effects.next_revision();
+            self.tables.transactions.note_change(&Parts::All, self.applied);
         }
+        assert!(next.last >= region.own.last, "hand-overs happen in the order of their ids");
         region.own = next;
         let is_sweeping = matches!(region.own.phase, Phase::Sweeping(_));
         Ok(if is_sweeping { Progress::Partly } else { Progress::Done })
@@ -446,29 +463,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // The log's index cannot jump, so commands see it with an offset.
         region.index_offset = region.index_offset.max(index.saturating_sub(self.applied.0));
         self.raise(time, revision);
-        if let Phase::Loaded(span) = &region.own.phase {
-            self.effects.activate(
-                span,
-                region.own.span.as_ref(),
-                std::mem::take(&mut region.staged),
-            );
-            let is_merge = region.own.span.is_some();
-            if is_merge && self.versions.records_former_bounds() {
-                // Subscribers with a cursor from before the merge need this bound to resume.
-                self.effects.add_former_bound(&span.start);
-            }
+        for table in self.tables.each_mut() {
+            table.activate(&region.own, &mut region.staged, self.versions);
         }
+    }
+
+    /// Lets all tables remove data outside the span of `kept`. Returns false if one of them has more
+    /// to do. The tables after that one wait for the next call.
+    fn keep_only(&mut self, kept: &Ownership, mut removal: Removal<'_>) -> bool {
+        let mut tables = self.tables.each_mut().into_iter();
+        tables.all(|table| table.keep_only(kept, &mut removal, self.versions))
     }
 
     /// Raises the time in the log and the counter of effects to at least these values.
     pub(super) fn raise(&mut self, time: WallTime, revision: u64) {
         self.now = self.now.max(time);
-        self.effects.numbers.counter = self.effects.counter().max(revision);
-    }
-
-    /// Returns whether the group removes the idempotency keys of a span that it gives away.
-    pub(super) fn removes_moved_keys(&self) -> bool {
-        self.versions.removes_moved_keys()
+        self.tables.effects.numbers.counter = self.tables.effects.counter().max(revision);
     }
 
     /// Frees some of the data outside the group's span, which is left after the group has released
@@ -480,31 +490,20 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// `Idle`.
     fn sweep(&mut self, ownership: &mut Ownership, keys_swept: &mut WallTime, limit: usize) {
         let Phase::Sweeping(first) = &ownership.phase else { return };
-        if self.removes_moved_keys() {
-            let is_done = self.keys.remove_outside(
-                ownership.layout,
-                ownership.span.as_ref(),
-                keys_swept,
-                limit,
-            );
-            if !is_done {
-                return;
-            }
+        if !self.keep_only(ownership, Removal::BeforeStates { swept: keys_swept, limit }) {
+            return;
         }
-        let is_owned = |key: &str| {
-            ownership.span.as_ref().is_some_and(|span| ownership.layout.is_in(key.as_bytes(), span))
-        };
         let mut keys = self.keys_with_data(first);
         let examined = keys.by_ref().take(limit);
         let foreign: Vec<String> =
-            examined.filter(|key| !is_owned(key)).map(Cow::into_owned).collect();
+            examined.filter(|key| !ownership.owns(key)).map(Cow::into_owned).collect();
         let next = keys.next().map(Cow::into_owned);
         drop(keys);
         for key in &foreign {
             self.remove_key(key);
         }
         if next.is_none() {
-            self.effects.keep_events(ownership);
+            self.keep_only(ownership, Removal::AfterStates);
             *keys_swept = WallTime::default();
         }
         ownership.phase = next.map_or(Phase::Idle, Phase::Sweeping);
@@ -532,14 +531,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             phase: Phase::Sweeping(String::new()),
             ..settlement.ownership()
         };
-        self.effects.keep_messages(&kept);
-        if self.versions.settles_branches() {
-            // A commit would run such a call on an empty state, and send its messages again.
-            let is_kept = |key: &str| {
-                kept.span.as_ref().is_some_and(|span| kept.layout.is_in(key.as_bytes(), span))
-            };
-            self.transactions.retain_keys(self.state_type, &is_kept);
-        }
+        self.keep_only(&kept, Removal::Restore(self.state_type));
         self.sweep(&mut kept, &mut WallTime::default(), usize::MAX);
         self.region = Some(RegionState::new(settlement.ownership()));
     }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use twox_hash::XxHash3_128;
 
 use super::{AnyState, Rejection, Replica, Reply, keys::concatenated};
-use crate::state::versions::Versions;
 use crate::{
     base::codec::Decode,
     state::{
@@ -17,6 +16,7 @@ use crate::{
             key::{CLAIM, yields_to},
             scope::{KeptReplies, KeyTask},
         },
+        versions::Versions,
     },
 };
 
@@ -54,7 +54,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             && !self.versions.scopes_keys()
             && Versions::of_framework(framework).scopes_keys()
         {
-            self.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
+            self.tables.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
         }
     }
 
@@ -67,7 +67,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Reply {
         self.expire_keys();
         let refusal_name = self.name_of_refusal(key);
-        if let Some((_, refusal)) = refusal_name.as_ref().and_then(|name| self.keys.get(name)) {
+        if let Some((_, refusal)) =
+            refusal_name.as_ref().and_then(|name| self.tables.keys.get(name))
+        {
             return refusal.or_else(|_| self.encode(&Answer::refusal_without_reason()));
         }
         // A claim could not keep a prepared branch from committing, so it awaits the decision.
@@ -84,7 +86,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return self.encode(&Answer::Locked { by });
         }
         if state.is_some() && keys_choose_homes && self.is_undecided_here(key) {
-            self.keys.forget(&self.stored_transaction_key(key));
+            self.tables.keys.forget(&self.stored_transaction_key(key));
             state = None;
         }
         let answer = match state {
@@ -96,7 +98,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             None if keys_choose_homes && key.claimed().is_some() => {
                 self.set_key_state(key, &KeyState::Claimed(id));
-                let has_former = self.keys.contains(FORMER_HOMES);
+                let has_former = self.tables.keys.contains(FORMER_HOMES);
                 if has_former { KeyHome::OwnAfterFormer } else { KeyHome::Own }.answer()
             }
             Some(Ok(KeyState::Begun(_) | KeyState::Claimed(_))) | None => {
@@ -112,7 +114,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             && let Some(name) = refusal_name
         {
             // The copy does not keep the whole entry in memory.
-            self.keys.remember(&name, key.digest, Ok(Bytes::copy_from_slice(&refusal)), self.now);
+            self.tables.keys.remember(
+                &name,
+                key.digest,
+                Ok(Bytes::copy_from_slice(&refusal)),
+                self.now,
+            );
         }
         self.encode(&answer)
     }
@@ -200,7 +207,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Option<TransactionId> {
         let (state, _) = self.scope_of(key)?;
         let locked_key = str::from_utf8(state).ok().filter(|_| self.state_type.is_family);
-        self.transactions.holder_of_key(key, locked_key).filter(|holder| *holder != id)
+        self.tables.transactions.holder_of_key(key, locked_key).filter(|holder| *holder != id)
     }
 
     /// Records what an entry that has taken effect means for idempotency keys. `held_key` is the key
@@ -214,7 +221,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) {
         match (command, task) {
             (TransactionCommand::Prepare { id, .. }, Some(KeyTask::Check(key))) => {
-                self.transactions.hold_key(id, &key);
+                self.tables.transactions.hold_key(id, &key);
             }
             (TransactionCommand::Commit { id, key, replies: others, .. }, task) => {
                 let scoped_key = match task {
@@ -222,7 +229,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     Some(KeyTask::KeepReplies) => {
                         // The copy does not keep the whole entry in memory.
                         let others = Bytes::copy_from_slice(&others);
-                        self.transactions
+                        self.tables
+                            .transactions
                             .keep_replies(id, KeptReplies::new(replies.into(), others));
                         None
                     }
@@ -230,7 +238,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 };
                 // The replies may promise what is lost, so no repeat of the call must get them.
                 let is_misleading =
-                    self.awaits_receipts() && self.transactions.has_discarded_write();
+                    self.awaits_receipts() && self.tables.transactions.has_discarded_write();
                 for key in key.iter().chain(&scoped_key) {
                     let all = if is_misleading {
                         KeptReplies::default()
@@ -266,7 +274,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether this group stores the decision for a key, and no attempt is committed. The
     /// key can then be used for other calls.
     fn is_undecided_here(&self, key: &TransactionKey) -> bool {
-        let Some((_, Ok(state))) = self.keys.get(&self.stored_transaction_key(key)) else {
+        let Some((_, Ok(state))) = self.tables.keys.get(&self.stored_transaction_key(key)) else {
             return false;
         };
         match KeyState::decode_all(state) {
@@ -282,7 +290,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         &self,
         key: &TransactionKey,
     ) -> Result<Option<Result<KeyState, Answer>>, Rejection> {
-        match self.keys.find_reply(&self.stored_transaction_key(key), key.digest) {
+        match self.tables.keys.find_reply(&self.stored_transaction_key(key), key.digest) {
             None => Ok(None),
             Some(Err(Rejection::KeyReused)) => Ok(Some(Err(Answer::KeyReused))),
             Some(Err(rejection)) => Err(rejection),
@@ -293,7 +301,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn set_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
         let name = self.stored_transaction_key(key);
         let state = self.encode(state);
-        self.keys.forget(&name);
-        self.keys.remember(&name, key.digest, state, self.now);
+        self.tables.keys.forget(&name);
+        self.tables.keys.remember(&name, key.digest, state, self.now);
     }
 }

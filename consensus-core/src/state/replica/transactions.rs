@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::{AnyState, Rejection, Replica, Reply, group_command::GroupCommand};
-use crate::state::mutant::Mutant;
 use crate::{
     base::{
         codec::{Decode, Encode},
@@ -13,6 +12,7 @@ use crate::{
     state::{
         effects::EffectQuery,
         history::ValueHasher,
+        mutant::Mutant,
         reply::collect_reply,
         request::{MARK, split_key},
         state_machine::operation_name,
@@ -31,16 +31,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a transaction has locked a part of the state.
     #[inline]
     pub fn has_locks(&self) -> bool {
-        self.transactions.has_locks()
+        self.tables.transactions.has_locks()
     }
 
     /// Returns a transaction that has locked one of these parts of the state.
     pub fn lock_holder(&self, parts: &Parts) -> Option<TransactionId> {
-        self.transactions.holder(parts)
+        self.tables.transactions.holder(parts)
     }
 
     pub(crate) fn lock_table(&self) -> &LockTable {
-        &self.transactions.locks
+        &self.tables.transactions.locks
     }
 
     /// Returns the parts that must be free before a query is answered; `None` if it waits for
@@ -72,17 +72,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns what a transaction has locked, if it is prepared.
     pub fn locks_of(&self, id: TransactionId) -> Option<&Parts> {
-        self.transactions.locks_of(id)
+        self.tables.transactions.locks_of(id)
     }
 
     /// Returns the transactions that the group has not finished.
     pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> + '_ {
-        self.transactions.unfinished()
+        self.tables.transactions.unfinished()
     }
 
     /// Returns the time at which each branch in doubt was prepared.
     pub(crate) fn prepared_at(&self) -> impl Iterator<Item = WallTime> + '_ {
-        self.transactions.prepared_at()
+        self.tables.transactions.prepared_at()
     }
 
     /// Returns whether an encoded command may need a locked part. Only in a family is that known
@@ -93,12 +93,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         let key = split_key(command).filter(|_| self.state_type.is_family);
         let key = key.and_then(|(key, _)| str::from_utf8(key).ok());
-        key.is_none_or(|key| self.transactions.first_locked(key) == Some(key))
+        key.is_none_or(|key| self.tables.transactions.first_locked(key) == Some(key))
     }
 
     /// Returns whether the group has finished all transactions.
     pub fn has_finished_all(&self) -> bool {
-        self.transactions.is_empty()
+        self.tables.transactions.is_empty()
     }
 
     /// Returns whether all members of the group know transactions.
@@ -116,12 +116,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if !self.knows_demands() {
             return Err(Rejection::Malformed);
         }
-        Ok(self.transactions.demand(self.now, id, expires).encoded().into())
+        Ok(self.tables.transactions.demand(self.now, id, expires).encoded().into())
     }
 
     /// Returns whether a transaction has locked what a command uses.
     pub(super) fn is_locked(&self, parts: &Parts) -> bool {
-        self.transactions.has_locks() && self.transactions.holder(parts).is_some()
+        self.tables.transactions.has_locks() && self.tables.transactions.holder(parts).is_some()
     }
 
     /// Carries out an entry of a transaction.
@@ -131,11 +131,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         task: Option<KeyTask>,
     ) -> Reply {
         self.last_command = self.applied;
-        if !self.spares.is_empty() || self.awaits_receipts() {
+        if !self.local.spares.is_empty() || self.awaits_receipts() {
             self.note_changes_by(&command);
         }
         let reply = self.answer_entry(command, task);
-        let collected = self.transactions.take_effects();
+        let collected = self.tables.transactions.take_effects();
         if let Some(field) = collected.discarded_field {
             self.note_lost_write(field);
         }
@@ -148,10 +148,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn note_changes_by(&mut self, command: &TransactionCommand) {
         let is_commit = matches!(command, TransactionCommand::Commit { .. });
         let own_calls = if is_commit { command.calls() } else { &[] };
-        let prepared_calls = self.transactions.calls_committed_by(command);
+        let prepared_calls = self.tables.transactions.calls_committed_by(command);
         let keys = self.keys_changed_by(own_calls.iter().chain(prepared_calls));
         for key in &keys {
-            self.spares.forget(key);
+            self.local.spares.forget(key);
         }
         if self.awaits_receipts() {
             self.history.unconfirmed.keys.extend(keys);
@@ -174,7 +174,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(refusal) = self.refusal_by_keys(&command, task.as_ref())? {
             return Ok(refusal.encoded().into());
         }
-        let held_key = self.transactions.key_released_by(&command).cloned();
+        let held_key = self.tables.transactions.key_released_by(&command).cloned();
         let timed = match command {
             // Only a faulty replica sends it so early.
             _ if command.concerns_time() && !self.versions.retimes_branches() => {
@@ -191,16 +191,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             _ => None,
         };
-        self.transactions.applied = self.applied;
+        self.tables.transactions.applied = self.applied;
         let site = Site {
             position: self.position(),
             has_former_run_rules: self.versions.has_former_run_rules(),
-            observer: self.observation.as_ref().map(|observation| observation.observer),
+            observer: self.local.observation.as_ref().map(|observation| observation.observer),
             kept_fields: self.kept_fields.as_deref(),
             refuses_new_fields: self.refuses_new_fields(),
             secret: self.history.secret.as_ref(),
         };
-        let answer = match self.transactions.apply(&mut self.machine, site, &command) {
+        let answer = match self.tables.transactions.apply(&mut self.machine, site, &command) {
             Ok(answer) => answer,
             Err(Blocked) => return Err(Rejection::Locked),
         };
@@ -212,7 +212,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
             }
             self.record_keys(command, task, held_key, replies);
-            if let Some(at) = timed.and_then(|id| self.transactions.time_of(id)) {
+            if let Some(at) = timed.and_then(|id| self.tables.transactions.time_of(id)) {
                 return Ok(Answer::Tried { replies: replies.clone(), at }.encoded().into());
             }
         } else if matches!(answer, Answer::Finished { .. } | Answer::Done) {
@@ -223,7 +223,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Encodes a value with at most one allocation.
     pub(super) fn encode(&mut self, value: &dyn Encode) -> Reply {
-        collect_reply(&mut self.scratch, |out| {
+        collect_reply(&mut self.local.scratch, |out| {
             value.encode(out);
             Ok(())
         })
@@ -237,7 +237,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Err(Rejection::Malformed);
         }
         query.queries().iter().try_for_each(|query| self.check_operation(query, false))?;
-        match self.transactions.answer(&self.machine, query) {
+        match self.tables.transactions.answer(&self.machine, query) {
             Ok(answer) => Ok(answer.encoded().into()),
             Err(Blocked) => Err(Rejection::Locked),
         }
@@ -283,8 +283,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         command: &TransactionCommand,
     ) -> Result<(), super::StopReason> {
         // Another release may have prepared the branch, and saved it in a snapshot.
-        for call in
-            command.calls().iter().chain(self.transactions.restored_calls_committed_by(command))
+        for call in command
+            .calls()
+            .iter()
+            .chain(self.tables.transactions.restored_calls_committed_by(command))
         {
             if let Call::Command(command) = call {
                 self.read_users_command(command)?;
@@ -313,7 +315,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         let hash = |reply: &[u8]| ValueHasher::new(&self.additions.fields).hash(reply);
         let is_same = |now: &[u8], promised: &[u8]| hash(now) == hash(promised);
-        if self.transactions.keeps_promise(&self.machine, site, command, &is_same) {
+        if self.tables.transactions.keeps_promise(&self.machine, site, command, &is_same) {
             return Ok(());
         }
         let what = "a reply in a prepared transaction differs".to_owned();
@@ -322,7 +324,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether a prepared branch may have been tried by another build.
     pub(crate) fn has_restored_branch(&self) -> bool {
-        self.transactions.has_restored_branch()
+        self.tables.transactions.has_restored_branch()
     }
 }
 

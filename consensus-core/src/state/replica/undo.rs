@@ -185,12 +185,12 @@ impl Spares {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Lets the replica keep spare copies. Without them, it copies each state for each command.
     pub fn set_spare(&mut self, spare: Box<dyn Spare>) {
-        self.spares = Spares { host: Some(spare), ..Spares::default() };
+        self.local.spares = Spares { host: Some(spare), ..Spares::default() };
     }
 
     /// Says whether the commands of the next entries are known to succeed, and so need no undo.
     pub fn expect_success(&mut self, is_known: bool) {
-        self.spares.is_success_known = is_known;
+        self.local.spares.is_success_known = is_known;
     }
 
     /// Returns the key of the state that a command uses; `None` if its encoding is unusual.
@@ -212,19 +212,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Decides what happens to the state of `key` if the next command fails.
     #[inline]
     pub(super) fn choose_undo(&mut self, key: Option<&str>) -> Undo {
-        if !self.undoes_failures() || self.spares.is_success_known {
+        if !self.undoes_failures() || self.local.spares.is_success_known {
             return Undo::Never;
         }
-        if self.observation.is_some() {
+        if self.local.observation.is_some() {
             return Undo::Verified;
         }
         let Some(key) = key else {
-            self.spares.forget_all();
+            self.local.spares.forget_all();
             return Undo::FromCopy;
         };
         let has_base = match self.stored_states() {
             Some(states) => states.can_rebuild(key),
-            None => self.spares.covers(self.machine.erased(), key, self.now),
+            None => self.local.spares.covers(self.machine.erased(), key, self.now),
         };
         if has_base { Undo::ByReplica } else { Undo::FromCopy }
     }
@@ -234,14 +234,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn rebuild(&mut self, key: &str, command: &[u8]) {
         if let Some(states) = self.machine.as_stored_mut() {
             states.rebuild_changing();
-        } else if let Some(host) = &mut self.spares.host {
+        } else if let Some(host) = &mut self.local.spares.host {
             host.restore(self.machine.erased(), key, command);
         }
     }
 
     /// Drops all bases, because states change in a way that no step describes.
     pub(super) fn forget_spares(&mut self) {
-        self.spares.forget_all();
+        self.local.spares.forget_all();
         if let Some(states) = self.machine.as_stored_mut() {
             states.forget_steps();
         }

@@ -226,6 +226,11 @@ impl Ownership {
         Some(Self { last: *id, phase, ..self.clone() })
     }
 
+    /// Returns whether a key lies in the group's span, whatever the phase.
+    pub(crate) fn owns(&self, key: &str) -> bool {
+        self.span.as_ref().is_some_and(|span| self.layout.is_in(key.as_bytes(), span))
+    }
+
     /// Returns the phase after the first step of a new hand-over; `None` if the step does not fit.
     /// A group's span must remain one interval, so a source gives away only its upper end, and a
     /// target takes only what adjoins its own span.

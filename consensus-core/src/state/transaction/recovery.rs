@@ -13,7 +13,10 @@ use super::{
     table::{Unfinished, WaitsFor},
 };
 use crate::{
-    base::time::{Time, WallTime},
+    base::{
+        backoff::Backoff,
+        time::{Time, WallTime},
+    },
     contract::process::GroupId,
     state::transaction_id::TransactionId,
 };
@@ -106,8 +109,8 @@ impl Recovery {
             {
                 actions.push(action);
                 schedule.due = now + schedule.pause;
-                schedule.pause =
-                    (schedule.pause * 2).min(if has_locks { TIME_LIMIT } else { PAUSE_MAX });
+                let longest = if has_locks { TIME_LIMIT } else { PAUSE_MAX };
+                schedule.pause = Backoff::new(TIME_LIMIT, longest).after(schedule.pause);
             }
             schedules.insert(id, schedule);
         }

@@ -124,7 +124,7 @@ impl<D: Disk> Draft<D> {
         let mut empty = replica.borrow().state_type().replica(self.group);
         empty.set_program(replica.borrow().program());
         let key_bytes = replica.borrow().saved_key_bytes() as u64;
-        let has_effects = replica.borrow().knows_effects();
+        let has_effects = replica.borrow().versions().has_effects();
         drop(replica);
         self.finish_if_read_back(written, empty, at, key_bytes, has_effects, bytes_max)
     }

@@ -31,7 +31,7 @@ use crate::{
     group::{eventual::seed_commands, hosted::Group, replica::StateCopy},
     node::{
         Shared,
-        peer_questions::{CopyRequest, Question},
+        peer_questions::{CopyRequest, Question, ask_while_up},
     },
     storage::{journal::FileDisk, snapshots::SaveState},
     surroundings::{DiskPath, Platform},
@@ -131,7 +131,7 @@ pub(in crate::node) struct LocalCopy {
 
 /// Returns whether a backup has a copy on this node, which is in a file or will be written to one.
 pub(in crate::node) fn has_copies(node: &Shared) -> bool {
-    Arc::strong_count(&node.backup_peers.local_copies) > 1
+    Arc::strong_count(&node.backups.peers.local_copies) > 1
 }
 
 enum Stage {
@@ -203,7 +203,7 @@ impl LocalCopy {
             platform,
             piece_bytes: node.surroundings.limits.chunk_bytes,
             stage: Some(stage),
-            _counted: Arc::clone(&node.backup_peers.local_copies),
+            _counted: Arc::clone(&node.backups.peers.local_copies),
         })
     }
 
@@ -428,14 +428,14 @@ pub(in crate::node) async fn serve_copies(
             pin(node, peer, attempt, SortedMap::from_iter([(name, copy)]));
             return Ok((index.0, Bytes::new()));
         }
-        CopyRequest::Read(name) => return node.backup_peers.pins.read(attempt, name).await,
-        CopyRequest::Drop => node.backup_peers.pins.drop_copies(attempt),
+        CopyRequest::Read(name) => return node.backups.peers.pins.read(attempt, name).await,
+        CopyRequest::Drop => node.backups.peers.pins.drop_copies(attempt),
     }
     Ok((0, Bytes::new()))
 }
 
 fn pin(node: Arc<Shared>, peer: NodeId, attempt: u64, copies: SortedMap<String, LocalCopy>) {
-    lock(&node.backup_peers.pins.0).insert(attempt, Pinned { used_at: Instant::now(), copies });
+    lock(&node.backups.peers.pins.0).insert(attempt, Pinned { used_at: Instant::now(), copies });
     runtime::spawn(drop_copies_when_abandoned(node, peer, attempt));
 }
 
@@ -443,31 +443,20 @@ fn pin(node: Arc<Shared>, peer: NodeId, attempt: u64, copies: SortedMap<String, 
 /// their memory and files if the peer's `Drop` request never arrives.
 async fn drop_copies_when_abandoned(node: Arc<Shared>, peer: NodeId, attempt: u64) {
     let is_used = || {
-        let pins = lock(&node.backup_peers.pins.0);
+        let pins = lock(&node.backups.peers.pins.0);
         pins.get(&attempt).is_some_and(|pinned| pinned.used_at.elapsed() < TIME_LIMIT)
     };
     while is_used() && node.identity.is_up(peer) {
         sleep(CHECK_EVERY).await;
     }
-    node.backup_peers.pins.drop_copies(attempt);
+    node.backups.peers.pins.drop_copies(attempt);
 }
 
 /// Sends a request about the copies of `attempt` to the peer that holds them, and awaits the
 /// answer. The time limit is long, since the peer may have to encode a large state first. So the
 /// wait also ends as soon as the peer is down.
 async fn ask_for_copies(node: &Shared, peer: NodeId, attempt: u64, request: CopyRequest) -> Answer {
-    let began = Instant::now();
-    let question = Question::Copies(attempt, request);
-    let lost = async {
-        while began.elapsed() < TIME_LIMIT && node.identity.is_up(peer) {
-            sleep(CHECK_EVERY).await;
-        }
-    };
-    let answer = tokio::select! {
-        biased;
-        answer = node.questions.ask(peer, &question) => answer,
-        () = lost => None,
-    };
+    let answer = ask_while_up(node, peer, &Question::Copies(attempt, request), TIME_LIMIT).await;
     answer.ok_or_else(|| format!("{peer} does not answer; try again"))?
 }
 

@@ -93,7 +93,8 @@ pub(in crate::node) async fn supply(
 ) -> Result<Supply> {
     spool_files::keep_on(node);
     let process = own_process(node).await?;
-    let find = |(group, index): (&GroupId, &u64)| node.spool_files.spool.find(*group, *index);
+    let find =
+        |(group, index): (&GroupId, &u64)| node.backups.spool_files.spool.find(*group, *index);
     let bytes_max = segments * node.surroundings.limits.chunk_bytes;
     let mut entries = Vec::new();
     let mut bytes = 0;
@@ -132,5 +133,5 @@ async fn own_process(node: &Shared) -> Result<Process> {
         matches!(group.log.status.comparison(), Some((_, Verdict::Diverged(_))))
     });
     let diverged = groups.keys().map(|name| GroupId::named(name)).collect();
-    Ok(Process { id: node.process_id, build, diverged })
+    Ok(Process { id: node.backups.process_id, build, diverged })
 }

@@ -104,7 +104,7 @@ pub(crate) struct Answer {
 /// Carries out a request, apart from the encoding of states.
 pub(crate) async fn prepare(node: &Arc<Shared>, request: Request) -> Result<Answer> {
     save::check_node(node)?;
-    if !request.processes.is_empty() && !request.processes.contains(&node.process_id) {
+    if !request.processes.is_empty() && !request.processes.contains(&node.backups.process_id) {
         return Err(refusal("this node has restarted, or is of another cluster; try again"));
     }
     let preparing = async {
@@ -114,11 +114,11 @@ pub(crate) async fn prepare(node: &Arc<Shared>, request: Request) -> Result<Answ
             Wanted::Base(name) => base(node, &name).await,
             Wanted::Cut { followed, known_decisions, pause_max } => {
                 let increment = Increment { followed, known_decisions, paused: Duration::ZERO };
-                cut(node, increment, pause_max.min(node.backup_peers.pause_max())).await
+                cut(node, increment, pause_max.min(node.backups.peers.pause_max())).await
             }
         }
     };
-    let time_limit = PREPARATION_MAX + node.backup_peers.pause_max();
+    let time_limit = PREPARATION_MAX + node.backups.peers.pause_max();
     let answer = timeout(time_limit, preparing).await;
     let answer = answer.unwrap_or_else(|_| Err(refusal("a disk or a replica hangs; see `doctor`")));
     answer.inspect_err(|error| last_backup::on_failure(node, error))
@@ -131,7 +131,7 @@ pub(crate) fn audit(node: &Shared, caller: &str, wanted: &Wanted) {
         Wanted::Cut { .. } => "point".to_owned(),
         Wanted::Entries(_) => {
             let now = node.catalog.uptime();
-            let mut logged = lock(&node.backup_peers.audited_archivers);
+            let mut logged = lock(&node.backups.peers.audited_archivers);
             logged.retain(|(_, logged_at)| now < *logged_at + AUDIT_EVERY);
             if logged.iter().any(|(known, _)| known == caller) {
                 return;

@@ -64,7 +64,7 @@ pub(crate) async fn record_everywhere(node: &Shared, stored: Stored) {
 }
 
 pub(in crate::node) async fn record(node: &Shared, mut stored: Stored) {
-    let last = &node.last_backup;
+    let last = &node.backups.last;
     let now_ms = node.surroundings.clocks.wall().0;
     stored.time_ms = stored.time_ms.min(now_ms);
     if let Some(known) = *lock(&last.stored) {
@@ -81,13 +81,13 @@ pub(in crate::node) async fn record(node: &Shared, mut stored: Stored) {
 
 /// Notes that an archiver is set up, so that monitoring also reports one that never stores anything.
 pub(super) async fn on_archiver(node: &Shared) {
-    if !node.last_backup.is_wanted.load(Ordering::Relaxed) {
+    if !node.backups.last.is_wanted.load(Ordering::Relaxed) {
         write_file(node).await;
     }
 }
 
 async fn write_file(node: &Shared) {
-    let last = &node.last_backup;
+    let last = &node.backups.last;
     last.is_wanted.store(true, Ordering::Relaxed);
     // If the write is left out or fails, the backup only seems older after a restart.
     let Ok(turn) = Arc::clone(&last.file).try_lock_owned() else { return };
@@ -101,15 +101,15 @@ async fn write_file(node: &Shared) {
 }
 
 pub(super) fn on_failure(node: &Shared, error: &Error) {
-    *lock(&node.last_backup.failure) = Some(error.message().to_owned());
+    *lock(&node.backups.last.failure) = Some(error.message().to_owned());
 }
 
 /// Returns `None` if this node knows of no backup, and nothing says that there should be one.
 pub(crate) fn status(node: &Shared) -> Option<BackupStatus> {
-    let stored = *lock(&node.last_backup.stored);
+    let stored = *lock(&node.backups.last.stored);
     let setting = node.settings.lock().find(&BACKUP_AGE_MAX);
     // A restore proves that backups are wanted too. The earlier ones are of another history.
-    let is_wanted = node.last_backup.is_wanted.load(Ordering::Relaxed)
+    let is_wanted = node.backups.last.is_wanted.load(Ordering::Relaxed)
         || node.identity.seed_id.restored_at().is_some();
     let age_max = match setting {
         Some(age_max) => age_max,
@@ -123,6 +123,6 @@ pub(crate) fn status(node: &Shared) -> Option<BackupStatus> {
     Some(BackupStatus {
         age_ms: stored.map(|stored| stored.time_ms.abs_diff(now_ms)),
         age_max_ms: (!age_max.is_zero()).then_some(age_max.as_millis() as u64),
-        failure: lock(&node.last_backup.failure).clone(),
+        failure: lock(&node.backups.last.failure).clone(),
     })
 }

@@ -22,3 +22,14 @@ pub(crate) mod save;
 pub(crate) mod spool_files;
 #[cfg(test)]
 mod wrong;
+
+use std::sync::Arc;
+
+/// What a node keeps for backups.
+pub(in crate::node) struct Backups {
+    pub(in crate::node) peers: Arc<peers::BackupPeers>,
+    pub(in crate::node) spool_files: spool_files::SpoolFiles,
+    pub(in crate::node) last: last_backup::LastBackup,
+    /// A random number that changes with each start.
+    pub(in crate::node) process_id: u64,
+}

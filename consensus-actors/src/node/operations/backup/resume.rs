@@ -12,12 +12,13 @@ use consensus_core::{
     sorted::{self, SortedMap},
     spans::{Ownership, Phase, Span},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     answers::Affected,
     base::error::{Code, Error, Result},
     group::{calls::call::Call, hosted::Group},
+    node::operations::polling::{self, Round},
 };
 
 /// For how long further rounds begin while keys move, and the pause between two rounds.
@@ -43,7 +44,7 @@ pub(crate) async fn resume(
 ) -> Result<Affected> {
     let until = Instant::now() + MOVES_TIMEOUT;
     let mut changed = 0;
-    loop {
+    let resumed = polling::until(until, PAUSE, async || {
         let groups = list_groups()?;
         let mut resumed_spans = SortedMap::<&str, Vec<Span>>::new();
         for group in groups.iter().filter(|group| !group.is_eventual() && group.is_routed()) {
@@ -59,17 +60,14 @@ pub(crate) async fn resume(
             }
         }
         let is_done = !has_whole_families || resumed_spans.into_values().all(covers_all_keys);
-        if is_done {
-            let unchanged = (groups.len() as u64).saturating_sub(changed);
-            return Ok(Affected { changed, unchanged });
-        }
-        if Instant::now() >= until {
-            let message = "regions are being split or merged, and may still be suspended; call \
-                           again, if necessary after `regions pause`";
-            return Err(Error::new(Code::Deadline, message).having(Outcome::Unknown));
-        }
-        sleep(PAUSE).await;
-    }
+        let unchanged = (groups.len() as u64).saturating_sub(changed);
+        Ok(if is_done { Round::Done(Affected { changed, unchanged }) } else { Round::Waiting(()) })
+    });
+    resumed.await?.done().ok_or_else(|| {
+        let message = "regions are being split or merged, and may still be suspended; call \
+                       again, if necessary after `regions pause`";
+        Error::new(Code::Deadline, message).having(Outcome::Unknown)
+    })
 }
 
 fn root_name(group: &Group) -> &str {

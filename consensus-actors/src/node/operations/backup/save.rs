@@ -153,7 +153,7 @@ pub(super) async fn backup_beyond(
     attempts: u32,
     increment: &mut Increment,
 ) -> Result<(Backup, Vec<Mark>)> {
-    let limit = node.backup_peers.pause_max();
+    let limit = node.backups.peers.pause_max();
     if pause_max > limit {
         return Err(Error::new(
             Code::InvalidArgument,
@@ -162,7 +162,7 @@ pub(super) async fn backup_beyond(
     }
     check_node(node)?;
     // Backups on one node take turns, since they share its pause and its channel for answers.
-    let _turn = node.backup_peers.turn.lock().await;
+    let _turn = node.backups.peers.turn.lock().await;
     let directory = directory_for_backup(node).await;
     let groups = groups_to_save(node, &directory);
     for (name, group) in &groups {
@@ -176,7 +176,7 @@ pub(super) async fn backup_beyond(
 
     // The peers list their groups and the names of their decisions. Decisions never change, so
     // reading them after the cut finds each one that a copied state may depend on.
-    let inventory = node.backup_peers.inventory(&present_acceptors(node)).await;
+    let inventory = node.backups.peers.inventory(&present_acceptors(node)).await;
     if !inventory.groups.is_subset(&node.identity.peer_table.groups()) {
         return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
     }
@@ -337,8 +337,8 @@ async fn find_cut(
         // If a group has no leader, this fails before any write is delayed.
         let mut before = read_groups(node, directory).await?;
         let began = Instant::now();
-        let _pause = Pause { peers: &node.backup_peers, began, limit: pause_max, total: paused };
-        node.backup_peers.pause_all(pause_max);
+        let _pause = Pause { peers: &node.backups.peers, began, limit: pause_max, total: paused };
+        node.backups.peers.pause_all(pause_max);
         loop {
             let after = read_groups(node, directory).await?;
             let cut = || after.iter().map(|reading| (&reading.group, reading.index));

@@ -71,8 +71,8 @@ impl SpoolFiles {
 
 /// Notes that an archiver follows the cluster.
 pub(super) fn keep_on(node: &Arc<Shared>) {
-    *lock(&node.spool_files.wanted_at) = Instant::now();
-    if node.spool_files.spool.turn_on(node.surroundings.limits.chunk_bytes) {
+    *lock(&node.backups.spool_files.wanted_at) = Instant::now();
+    if node.backups.spool_files.spool.turn_on(node.surroundings.limits.chunk_bytes) {
         tracing::info!(node = %node.id, "this node keeps its entries for an archiver");
         node.thread.spawn(tend(Arc::clone(node)));
     }
@@ -80,7 +80,7 @@ pub(super) fn keep_on(node: &Arc<Shared>) {
 
 /// Returns `None` if the segment is gone, or the disk is busy.
 pub(super) async fn read(node: &Shared, number: u64) -> Option<Segment> {
-    let SpoolFiles { spool, readers, .. } = &node.spool_files;
+    let SpoolFiles { spool, readers, .. } = &node.backups.spool_files;
     if let Some(segment) = spool.in_memory(number) {
         return Some(segment);
     }
@@ -95,7 +95,7 @@ pub(super) async fn read(node: &Shared, number: u64) -> Option<Segment> {
 
 /// Removes all entries that were applied before this call.
 pub(in crate::node) async fn erase(node: &Shared) -> io::Result<()> {
-    let SpoolFiles { spool, files, .. } = &node.spool_files;
+    let SpoolFiles { spool, files, .. } = &node.backups.spool_files;
     let first_kept = spool.seal();
     if spool.is_on() {
         sleep(LAST_FETCH_WAIT).await;
@@ -116,7 +116,7 @@ pub(in crate::node) async fn erase(node: &Shared) -> io::Result<()> {
 
 /// Writes and removes files until the spool is no longer wanted.
 async fn tend(node: Arc<Shared>) {
-    let SpoolFiles { spool, wanted_at, files, .. } = &node.spool_files;
+    let SpoolFiles { spool, wanted_at, files, .. } = &node.backups.spool_files;
     let mut sealed_at = Instant::now();
     while lock(wanted_at).elapsed() < LIFETIME {
         if spool.first_unwritten().is_none() {
@@ -135,7 +135,7 @@ async fn tend(node: Arc<Shared>) {
 }
 
 async fn write_next(node: &Shared) -> Option<SegmentFile> {
-    let spool = &node.spool_files.spool;
+    let spool = &node.backups.spool_files.spool;
     let (number, segment) = spool.first_unwritten()?;
     let path = path_of(node, number);
     let written = node.surroundings.platform.unblock(move || write_file(&path, &segment)).await;
@@ -148,7 +148,7 @@ async fn write_next(node: &Shared) -> Option<SegmentFile> {
 }
 
 async fn remove_excess(node: &Shared, files: &mut VecDeque<SegmentFile>) {
-    let spool = &node.spool_files.spool;
+    let spool = &node.backups.spool_files.spool;
     let platform = &node.surroundings.platform;
     let data = node.data();
     let space = platform.unblock(move || data.used_and_free()).await;

@@ -36,6 +36,7 @@ use crate::{
     node::{
         Shared,
         directory::members::known_members,
+        operations::polling::{self, Round},
         peer_questions::{ErasureStage, ErasureStep, Question},
     },
 };
@@ -71,11 +72,15 @@ pub(crate) async fn advance(
         }
     };
     let mut step = ErasureStep { id, stage, scope };
-    let began = Instant::now();
+    let deadline = Instant::now() + ANSWER_AFTER;
     loop {
-        let Poll { nodes, waiting_for, has_new_replicas } = poll(node, step).await?;
-        if !waiting_for.is_empty() {
-            if began.elapsed() >= ANSWER_AFTER {
+        let polled = polling::until(deadline, POLL_EVERY, async || {
+            let poll = poll(node, step).await?;
+            Ok(if poll.waiting_for.is_empty() { Round::Done(poll) } else { Round::Waiting(poll) })
+        });
+        let Poll { nodes, waiting_for, has_new_replicas } = match polled.await? {
+            Round::Done(poll) => poll,
+            Round::Waiting(Poll { nodes, waiting_for, .. }) => {
                 return Ok(Erasure {
                     done: false,
                     next: Some(cursor_of(step)),
@@ -83,9 +88,7 @@ pub(crate) async fn advance(
                     waiting_for,
                 });
             }
-            sleep(POLL_EVERY).await;
-            continue;
-        }
+        };
         step.stage = match step.stage {
             ErasureStage::Settle => ErasureStage::Replicas { round: 1 },
             ErasureStage::Replicas { round } if has_new_replicas => {

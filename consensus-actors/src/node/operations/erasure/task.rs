@@ -5,14 +5,13 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{GroupId, sorted::SortedMap};
+use consensus_core::{GroupId, internal::Backoff, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{files, replica};
 use crate::{
     base::{
-        backoff::Backoff,
         error::{Code, Result},
         runtime,
         sync::lock,
@@ -103,7 +102,7 @@ impl Task {
 
     /// Repeats an attempt until it succeeds, or refuses the erasure.
     pub(super) async fn retry(&self, subject: &str, attempt: impl AsyncFn() -> Result) -> Result {
-        let mut pauses = RETRY_PAUSES;
+        let mut pauses = RETRY_PAUSES.pauses();
         loop {
             match attempt().await {
                 Err(error) if error.code() != Code::OrderRefused => {
@@ -163,7 +162,7 @@ pub(super) async fn wait_until(condition: impl AsyncFn() -> Result<bool>) -> Res
 }
 
 pub(super) async fn wait_for<T>(value: impl AsyncFn() -> Result<Option<T>>) -> Result<T> {
-    let mut pauses = POLL_PAUSES;
+    let mut pauses = POLL_PAUSES.pauses();
     loop {
         if let Some(value) = value().await? {
             return Ok(value);

@@ -32,9 +32,10 @@ use crate::{
         Shared,
         directory::{
             is_pending, is_waiting,
-            requests::{accept_loss, await_directory, change_directory, lost_acceptors},
+            requests::{await_directory, change_directory, lost_acceptors},
             why_group_cannot_begin,
         },
+        operations::polling::{self, Round},
         regions::{drain_and_move, drain_and_move::has_placed_family, sharded_families},
     },
 };
@@ -110,15 +111,17 @@ pub(crate) async fn carry_out(
             return Ok(Change { done: false, effect, groups: None });
         }
     };
-    while committed.done
-        && let Some(reason) = why_unfinished(node, change_request, only).await
-    {
-        if Instant::now() >= until {
-            return Ok(Change { done: false, effect: reason, ..committed });
-        }
-        tokio::time::sleep(PEER_POLL).await;
+    if !committed.done {
+        return Ok(committed);
     }
-    Ok(committed)
+    let finished = polling::until(until, PEER_POLL, async || {
+        let reason = why_unfinished(node, change_request, only).await;
+        Ok(reason.map_or(Round::Done(()), Round::Waiting))
+    });
+    Ok(match finished.await? {
+        Round::Done(()) => committed,
+        Round::Waiting(reason) => Change { done: false, effect: reason, ..committed },
+    })
 }
 
 /// Has the groups and the directory commit a change. The answer says whether they all have.
@@ -367,13 +370,11 @@ async fn change_under_pbft(
     {
         return Err(error);
     }
-    loop {
+    let followed = polling::until(until, CATCH_UP_POLL, async || {
         let is_done = change.is_done(&group.status().membership);
-        if is_done || Instant::now() >= until {
-            return Ok(is_done);
-        }
-        tokio::time::sleep(CATCH_UP_POLL).await;
-    }
+        Ok(if is_done { Round::Done(()) } else { Round::Waiting(()) })
+    });
+    Ok(followed.await?.done().is_some())
 }
 
 impl AffectedGroup {
@@ -417,13 +418,15 @@ fn change_group(
         // A change that this node has applied may not be committed yet, so it is requested in
         // any case.
         let until = Instant::now() + crate::base::duration::bounded(timeout);
-        loop {
+        let changed = polling::until(until, CATCH_UP_POLL, async || {
             match group.admin(change.clone(), Some(timeout)).await {
-                Err(error) if error.code() == Code::CatchingUp && Instant::now() < until => {
-                    tokio::time::sleep(CATCH_UP_POLL).await;
-                }
-                answer => return answer.map(|_| true),
+                Err(error) if error.code() == Code::CatchingUp => Ok(Round::Waiting(error)),
+                answer => answer.map(Round::Done),
             }
+        });
+        match changed.await? {
+            Round::Done(_) => Ok(true),
+            Round::Waiting(error) => Err(error),
         }
     }
 }
@@ -696,7 +699,7 @@ pub(crate) async fn accept_loss(node: &Shared, is_preview: bool) -> Result<Chang
         });
     };
     if !is_preview {
-        accept_loss(node, set).await?;
+        requests::accept_loss(node, set).await?;
     }
     let effect = format!(
         "{ACCEPTORS_LOST}; its name can then get another value, and an open transaction may end \

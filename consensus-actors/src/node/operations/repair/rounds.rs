@@ -1,13 +1,13 @@
 //! A *round* brings all replicas of a group to one index of its log, and reads or changes them
 //! there. The group's commands wait meanwhile, so a round does only a little.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_core::{
     NodeId, client::Ask, codec::Encode, internal::RepairStep, replica::GroupCommand,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::replica::{Answer, is_long, members_with_state, obstacle, serve};
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     group::hosted::Group,
     node::{
         Shared,
-        peer_questions::{Question, RepairRequest},
+        peer_questions::{Question, RepairRequest, ask_while_up},
     },
 };
 
@@ -146,14 +146,7 @@ impl<'a> Replicas<'a> {
             RepairRequest::Hold(_) | RepairRequest::Read(..) => ANSWER_LIMIT,
         };
         let question = Question::Repair { group: self.group.name.clone(), request };
-        let mut answered = pin!(self.node.questions.ask(peer, &question));
-        let began = Instant::now();
-        while self.node.identity.is_up(peer) && began.elapsed() < limit {
-            if let Ok(answer) = timeout(RETRY_AFTER, &mut answered).await {
-                return answer;
-            }
-        }
-        None
+        ask_while_up(self.node, peer, &question, limit).await
     }
 
     fn unreachable(&self, member: NodeId) -> Error {

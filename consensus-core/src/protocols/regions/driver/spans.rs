@@ -10,7 +10,7 @@ use super::{
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::{sorted, time::Time},
+    base::{backoff::Backoff, sorted, time::Time},
     contract::process::GroupId,
     protocols::regions::{Command, Size, root_of, splits::name_after_split},
 };
@@ -25,11 +25,8 @@ const KEY_PERCENT_MAX: u64 = 75;
 /// this, in percent.
 const MERGED_KEY_PERCENT_LIMIT: u64 = 50;
 
-/// The pause after the first attempt at a hand-over. It doubles with each further one.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-
-/// The longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The pauses between two attempts at a hand-over.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
 /// Since when a region has been in some state, in one epoch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -90,7 +87,7 @@ impl<'a> Round<'a> {
         }
         // The pause doubles, so that a split or merge that keeps failing is tried less often. A
         // success changes the region's epoch, which resets the pause.
-        times.pause = (times.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        times.pause = PAUSES.after(times.pause);
         times.next_attempt = now + times.pause;
         self.nodes[leader].hand_overs += 1;
         // This keeps the rest of the round from changing the region again.

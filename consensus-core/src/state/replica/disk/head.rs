@@ -108,8 +108,8 @@ impl AnyReplica {
         let states = StoredStates::open(self.state_type, rows, states, indexes);
         let mut replica = Box::new(states).into_replica(self.copy_without_state());
         replica.is_on_disk = true;
-        replica.keys = Keys::on_disk(rows, keys);
-        replica.effects.timers = Timers::on_disk(rows, timers);
+        replica.tables.keys = Keys::on_disk(rows, keys);
+        replica.tables.effects.timers = Timers::on_disk(rows, timers);
         replica.update_kept_fields();
         replica
     }
@@ -142,17 +142,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let summaries = Summaries {
             states: states.summary.clone(),
             indexes: states.indexes.head(),
-            keys: self.keys.head(),
-            timers: self.effects.timers.head(),
+            keys: self.tables.keys.head(),
+            timers: self.tables.effects.timers.head(),
         };
 
         // Keys and timers have rows of their own, so they are set aside while the rest is written.
-        let keys = mem::take(&mut self.keys);
-        let timers = mem::take(&mut self.effects.timers);
+        let keys = mem::take(&mut self.tables.keys);
+        let timers = mem::take(&mut self.tables.effects.timers);
         let mut head = Vec::new();
         let written = self.write_up_to_state(&mut head);
-        self.keys = keys;
-        self.effects.timers = timers;
+        self.tables.keys = keys;
+        self.tables.effects.timers = timers;
         written?;
         head.extend_from_slice(&to_compact(&summaries));
 
@@ -184,7 +184,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let is_raised = self.versions.program >= self.program.version();
         let is_checking = self.is_checking_upcast();
         let Some(states) = self.machine.as_stored_mut() else { return false };
-        let has_deleted_keys = self.keys.delete_expired(limit);
+        let has_deleted_keys = self.tables.keys.delete_expired(limit);
         let has_advanced = (is_checking && states.check_further(limit))
             || states.build_indexes_further(limit)
             || states.indexes.delete_obsolete(limit)

@@ -32,7 +32,7 @@ impl StaleRows {
     pub fn of(replica: &AnyReplica) -> Option<Self> {
         let StoredStates { indexes, summary, .. } = replica.stored_states()?;
         Some(Self {
-            expired_keys: replica.keys.expired_rows(),
+            expired_keys: replica.tables.keys.expired_rows(),
             has_open_pass: indexes.has_obsolete()
                 || indexes.first_unbuilt_key().is_some()
                 || summary.unconverted_from.is_some()
