@@ -11,7 +11,6 @@ pub use crate::{
         invariant::{Checked, Violation, assert_holds, require},
         panics::panic_message,
     },
-    client::timeouts::expire_calls,
     protocols::{
         eventual::{
             erasure::PulledChanges,
@@ -29,12 +28,7 @@ pub use crate::{
         regions::invariants::{check_map, check_round},
         tail::{HasTail, Tail},
     },
-    server::{
-        invariants::set_checks,
-        repair::{end_divergence, hold_for_repair},
-        sink_calls::{set_call_from_sink, set_outbox_shrunk},
-        tickets::UNAWAITED_TICKET,
-    },
+    server::tickets::UNAWAITED_TICKET,
     state::{
         effects::{
             runs::{
@@ -49,7 +43,6 @@ pub use crate::{
         keyed::read_map_length,
         replica::{
             disk::{
-                head::deleted_bytes,
                 prediction::{rows_of_call, rows_of_entry},
                 upkeep::StaleRows,
             },
@@ -71,14 +64,6 @@ pub use crate::{
         undo::is_error_of_result,
     },
 };
-use crate::{
-    contract::log::Index,
-    state::transaction::{Answer, TransactionCommand},
-    storage::{
-        journal::{Disk, DiskError, Journal, JournalError},
-        snapshot::Store,
-    },
-};
 
 /// Returns whether a PBFT replica executes nothing more until its next epoch has begun.
 pub fn is_pbft_paused(state: &crate::protocols::pbft::State) -> bool {
@@ -89,33 +74,4 @@ pub fn is_pbft_paused(state: &crate::protocols::pbft::State) -> bool {
 #[cfg(feature = "epaxos")]
 pub fn is_epaxos_paused(state: &crate::protocols::epaxos::State) -> bool {
     state.has_reached_stop()
-}
-
-/// Encodes an entry of a transaction that may have a task for an idempotency key.
-pub fn request_with(command: &TransactionCommand, task: Option<&KeyTask>) -> bytes::Bytes {
-    command.to_request_with(task)
-}
-
-/// Turns an answer to `Resolve` into the decision, and the task for the `Finish` that follows.
-pub fn split_off_replies(answer: Answer) -> (Answer, Option<KeyTask>) {
-    answer.split_off_replies()
-}
-
-/// Has all further records of a journal go to a new segment, and returns its number.
-///
-/// # Errors
-/// Those of [`Journal::commit`].
-pub fn seal_segment(journal: &mut Journal<impl Disk>) -> Result<u64, JournalError> {
-    journal.seal()
-}
-
-/// Removes the files of all snapshots before `first`.
-///
-/// # Errors
-/// [`DiskError`].
-pub fn remove_snapshots_before(
-    store: &mut Store<impl Disk>,
-    first: Index,
-) -> Result<(), DiskError> {
-    store.remove_before(first)
 }

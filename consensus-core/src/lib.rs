@@ -17,7 +17,8 @@
 //! | run a protocol without actix | [`raft`], [`multi_paxos`], [`pbft`], [`paxos`], [`fast_paxos`] |
 //! | write a protocol | [`Process`], [`LogProtocol`], [`role`], [`codec`] |
 //!
-//! All other modules are public because the hosts need them.
+//! These items, the types in their signatures, and what `consensus-actors` re-exports are for users.
+//! All else is public only because our other crates need it, and may change in any release.
 //!
 //! The Cargo features `zab` and `epaxos` add the modules of these two protocols.
 #![forbid(unsafe_code)]

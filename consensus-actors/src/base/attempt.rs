@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     // Goal: no failure of the program's code reaches the task that runs it.
-    #[actix_rt::test]
+    #[tokio::test]
     async fn attempt_ends_with_a_value_a_panic_or_a_timeout() {
         struct PanicsWhenDropped;
         impl Drop for PanicsWhenDropped {

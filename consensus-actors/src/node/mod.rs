@@ -125,7 +125,7 @@ pub(crate) struct Shared {
     /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
     /// `None` in a cluster in memory, whose families are not sharded.
-    regions: Option<Arc<regions::Regions>>,
+    pub(crate) regions: Option<Arc<regions::Regions>>,
     quorums: Arc<hosting::quorums::QuorumReports>,
     questions: Requests,
     erasures: operations::erasure::Erasures,

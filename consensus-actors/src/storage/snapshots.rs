@@ -15,7 +15,6 @@ use std::{
 use actix::{Actor, Context, Handler, Message};
 use consensus_core::{
     GroupId, Index, NodeId,
-    internal::remove_snapshots_before,
     journal::{Disk, DiskError},
     replica::{AnyReplica, RestoreError, StateType},
     snapshot::{Cut, Manifest, Order, Reader, Report, Saved, SnapshotError, SnapshotId, Store},
@@ -560,7 +559,7 @@ impl Handler<EraseBefore> for Archive {
         if is_used || is_read || dir.being_written > 0 {
             return Ok(false);
         }
-        let removed = remove_snapshots_before(&mut dir.store, first);
+        let removed = dir.store.remove_before(first);
         dir.publish_list();
         removed.map(|()| true)
     }

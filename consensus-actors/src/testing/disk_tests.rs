@@ -14,7 +14,7 @@ use consensus_core::{
     Decided, ForKey, GroupId, Index, Keyed, Members, Membership, NodeId, Time, WallTime,
     codec::Encode,
     effects::EffectCommand,
-    internal::{deleted_bytes, rows_of_call},
+    internal::rows_of_call,
     replica::{AnyReplica, Batch, Body, ClockReading, Envelope, GroupCommand, StateType, Versions},
     rows::{Order, Rows},
     server::{self, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
@@ -418,7 +418,7 @@ fn deleted_states_count_until_the_next_checkpoint() {
     pair.apply(1, write("large", 50_000));
     pair.reload(false);
     pair.apply(2, EffectCommand::Delete("large".to_owned()).to_request());
-    assert!(deleted_bytes(&pair.disk.replica) >= 50_000);
+    assert!(pair.disk.replica.deleted_bytes() >= 50_000);
     pair.take_checkpoint().unwrap();
-    assert_eq!(deleted_bytes(&pair.disk.replica), 0);
+    assert_eq!(pair.disk.replica.deleted_bytes(), 0);
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use consensus_core::{
     GroupId, WallTime,
-    internal::split_off_replies,
     transaction::{Answer, Decision, TransactionCommand, TransactionId},
 };
 use tokio::time::timeout;
@@ -90,7 +89,7 @@ async fn ask_home(
     // The rows lack the expiry. With the latest possible one, the home never presumes an abort.
     let question = TransactionCommand::Resolve { id, expires: WallTime(u64::MAX) };
     let answer = services.send_to_group(home, &question, Some(time_limit));
-    let (decided, _) = split_off_replies(timeout(time_limit, answer).await.ok()?.ok()?);
+    let (decided, _) = timeout(time_limit, answer).await.ok()?.ok()?.split_off_replies();
     Some(decided)
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use consensus_core::{
     GroupId, WallTime,
-    internal::split_off_replies,
     transaction::{
         Action, Answer, Decision, Participant as ParticipantId, TransactionCommand, TransactionId,
     },
@@ -36,7 +35,7 @@ async fn resolve(
     expires: WallTime,
 ) -> Result {
     let answer = services.demand_decision(home, id, expires).await?;
-    if let (Answer::Decided(Some(decision)), task) = split_off_replies(answer) {
+    if let (Answer::Decided(Some(decision)), task) = answer.split_off_replies() {
         let finish = TransactionCommand::Finish { id, decision };
         services.send_to_group_with(group, &finish, task.as_ref(), None).await?;
         let group = services.group_name(group);
@@ -73,7 +72,7 @@ async fn finish(
     // The decision may keep replies, which a participant must store under an idempotency key.
     let question = TransactionCommand::Resolve { id, expires: WallTime(u64::MAX) };
     let answer = services.send_to_group(home, &question, None).await?;
-    let (Answer::Decided(Some(Decision::Commit)), task) = split_off_replies(answer) else {
+    let (Answer::Decided(Some(Decision::Commit)), task) = answer.split_off_replies() else {
         // The coordinator has finished the transaction meanwhile.
         return Ok(());
     };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, ReadLevel,
     client::Ask,
-    internal::{KeyTask, request_with},
+    internal::KeyTask,
     transaction::{
         Answer, Call, Decision, Event, Participant as ParticipantId, Role, TransactionCommand,
         TransactionQuery, Vote,
@@ -105,7 +105,7 @@ impl Attempt {
                     calls: branch.calls.clone(),
                     reports_time: self.times.contains_key(&at),
                 };
-                let request = Ask::Command(request_with(&command, self.key_check(at).as_ref()));
+                let request = Ask::Command(command.to_request_with(self.key_check(at).as_ref()));
                 let answer = ask_with_age(sink, request, Some(left), self.first_began.elapsed());
                 let plan = Arc::clone(&self.plan);
                 self.request(answer.map(move |answer| vote(&plan, at, answer)));

@@ -15,7 +15,7 @@ use consensus_core::{
     GroupId, Outcome, WallTime,
     client::Ask,
     codec::{Decode, Encode},
-    internal::{KeyTask, request_with},
+    internal::KeyTask,
     replica::GroupCommand,
     sorted::SortedMap,
     transaction::{Answer, TransactionCommand, TransactionId},
@@ -324,7 +324,7 @@ pub(super) fn send_with(
     task: Option<&KeyTask>,
     deadline: Option<Duration>,
 ) -> impl Future<Output = Result<Answer>> + use<> {
-    ask(sink, Ask::Command(request_with(command, task)), deadline).map_ok(|(answer, _)| answer)
+    ask(sink, Ask::Command(command.to_request_with(task)), deadline).map_ok(|(answer, _)| answer)
 }
 
 /// Sends a request of a transaction at once. The future returns the answer, and the index of the

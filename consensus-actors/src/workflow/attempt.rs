@@ -1,11 +1,6 @@
 //! One attempt at an operation, and what follows if it fails.
 
-use std::{
-    future::poll_fn,
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{future::poll_fn, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{WallTime, internal::Backoff, saga::Retry};

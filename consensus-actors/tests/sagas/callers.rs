@@ -24,11 +24,12 @@ fn undone() -> Saga<String> {
 #[tokio::test]
 async fn saga_is_undone_without_its_caller() {
     let shop = Shop::open(10, 10).await;
-    let dropped = shop.sagas[1].start(refused()).await.unwrap().id();
+    let held = || PlaceOrder { lasts: 0, awaits_healing: true, ..refused() };
+    let dropped = shop.sagas[1].start(held()).await.unwrap().id();
     let sagas = shop.sagas[2].clone();
     let (tell, told) = tokio::sync::oneshot::channel();
     let caller = tokio::spawn(async move {
-        let run = sagas.start(refused()).await.unwrap();
+        let run = sagas.start(held()).await.unwrap();
         tell.send(run.id()).unwrap();
         run.wait().await.unwrap()
     });
@@ -39,6 +40,7 @@ async fn saga_is_undone_without_its_caller() {
     caller.abort();
     assert!(caller.await.unwrap_err().is_cancelled());
     assert_eq!(shop.totals().await, ((8, 2, 0), (6, 2, 0)), "both are in the middle");
+    shop.services[0].healed.store(1, std::sync::atomic::Ordering::SeqCst);
     for id in [dropped, aborted] {
         assert_eq!(shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap(), undone());
     }

@@ -77,6 +77,8 @@ pub(crate) struct PlaceOrder {
     pub(crate) waits: u64,
     /// How long shipping takes, in milliseconds.
     pub(crate) lasts: u64,
+    /// Shipping goes on only once the services are healed.
+    pub(crate) awaits_healing: bool,
     /// Shipping is refused.
     pub(crate) refused: bool,
     /// The compensation for the goods fails.
@@ -110,6 +112,9 @@ impl PlaceOrder {
     async fn ship(&self, cx: &SagaCx) -> StepOutcome<String> {
         let asked = cx.get::<Services>().shipped.fetch_add(1, Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(self.lasts)).await;
+        while self.awaits_healing && cx.get::<Services>().healed.load(Ordering::SeqCst) == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         assert!(asked >= self.panics, "on purpose");
         let goods = cx.output::<i64>(GOODS);
         let money = cx.output::<i64>(MONEY);

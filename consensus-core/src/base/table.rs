@@ -35,18 +35,13 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
     }
 
     /// Removes a value.
-    pub fn remove(&mut self, key: K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: K) -> Option<V> {
         self.0.remove(&key)
     }
 
     /// Returns a value.
     pub fn get(&self, key: K) -> Option<&V> {
         self.0.get(&key)
-    }
-
-    /// Returns a mutable reference to a value.
-    pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
-        self.0.get_mut(&key)
     }
 
     /// Returns whether there is a value for the key.
@@ -59,29 +54,17 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         self.0.len()
     }
 
-    /// Returns whether there are no values.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns all keys, ascending.
     pub fn keys(&self) -> Vec<K> {
         self.keys_where(|_| true)
     }
 
     /// Returns the keys of the values for which `is_one` returns true, ascending.
-    pub fn keys_where(&self, is_one: impl Fn(&V) -> bool) -> Vec<K> {
+    pub(crate) fn keys_where(&self, is_one: impl Fn(&V) -> bool) -> Vec<K> {
         let ones = self.0.iter().filter(|(_, value)| is_one(value));
         let mut keys: Vec<K> = ones.map(|(key, _)| *key).collect();
         keys.sort_unstable();
         keys
-    }
-
-    /// Removes all values, and returns them in the order of their keys.
-    pub fn drain(&mut self) -> Vec<(K, V)> {
-        let mut all: Vec<_> = self.0.drain().collect();
-        all.sort_unstable_by_key(|(key, _)| *key);
-        all
     }
 }
 
@@ -121,7 +104,5 @@ mod tests {
         assert_eq!((table.remove(1), table.get(1), table.len()), (Some(10), None, 3));
         assert_eq!(table.keys(), [2, 5, 900]);
         assert_eq!(table.keys_where(|value| *value > 20), [5, 900]);
-        assert_eq!(table.drain(), [(2, 20), (5, 50), (900, 9_000)]);
-        assert!(table.is_empty());
     }
 }

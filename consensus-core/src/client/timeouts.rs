@@ -4,6 +4,15 @@ use super::{CallId, Client, ClientEffect, call::Call};
 use crate::base::time::Time;
 
 impl<W> Client<W> {
+    /// Finishes the calls of a client whose deadline has passed. A host calls this instead of
+    /// [`Client::tick`] while it knows that sending a call again cannot help.
+    pub fn expire_calls(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
+        self.close_batch();
+        for id in self.calls.keys_where(|call| call.is_over(now)) {
+            self.expire(now, id, out);
+        }
+    }
+
     /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
     pub fn tick(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
         self.close_batch();
@@ -33,14 +42,5 @@ impl<W> Client<W> {
         let Some(call) = self.calls.get(id) else { return };
         let error = call.deadline_error(now, self.leader());
         self.finish(id, Err(error), out);
-    }
-}
-
-/// Finishes the calls of a client whose deadline has passed. A host calls this instead of
-/// [`Client::tick`] while it knows that sending a call again cannot help.
-pub fn expire_calls<W>(client: &mut Client<W>, now: Time, out: &mut Vec<ClientEffect<W>>) {
-    client.close_batch();
-    for id in client.calls.keys_where(|call| call.is_over(now)) {
-        client.expire(now, id, out);
     }
 }

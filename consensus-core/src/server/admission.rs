@@ -10,10 +10,7 @@ use super::{
 };
 use crate::{
     client::{Ask, Failure, Request},
-    contract::{
-        error::SubmitError,
-        process::Ticket,
-    },
+    contract::{error::SubmitError, process::Ticket},
     state::{
         effects::{EffectCommand, sinks::INDIRECT_STARTS_FACTOR},
         releases::NotAdmitted,

@@ -87,7 +87,7 @@ pub struct Config {
     #[cfg(feature = "mutants")]
     pub bug: Option<crate::state::replica::Mutant>,
     /// The invariants that a simulation checks after each entry; `None` in production.
-    pub(crate) checks: Option<Checks>,
+    pub checks: Option<Checks>,
 }
 
 impl Config {
@@ -166,7 +166,6 @@ pub trait NodeView {
 
     /// Returns whether the group may have had an earlier life, in a cluster from which this one was
     /// restored. Its numbers must then be higher than those of that life.
-    #[doc(hidden)]
     fn may_have_run_before(&self) -> bool {
         false
     }
@@ -177,7 +176,6 @@ pub trait NodeView {
     }
 
     /// Returns the node that the protocol's status names as the leader.
-    #[doc(hidden)]
     fn named_leader(&self) -> Option<NodeId> {
         None
     }

@@ -12,11 +12,6 @@ use crate::{
     },
 };
 
-/// Sets which invariants a server checks. It panics if one of them does not hold.
-pub fn set_checks(config: &mut Config, checks: Option<Checks>) {
-    config.checks = checks;
-}
-
 #[cold]
 pub(super) fn assert_after_entry(
     config: &Config,

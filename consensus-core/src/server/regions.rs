@@ -8,10 +8,7 @@ use bytes::Bytes;
 use super::{Now, Server};
 use crate::{
     base::{invariant::assert_holds, time::Time},
-    contract::{
-        log::Decided,
-        process::Ticket,
-    },
+    contract::{log::Decided, process::Ticket},
     state::{
         replica::{Batch, EnvelopeRef, GroupCommand, Size, with_key_of},
         spans::{Action, HandOver, Layout, Next, Progress, Step, invariants::check_hand_over},

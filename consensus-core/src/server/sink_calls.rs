@@ -9,17 +9,17 @@ use bytes::Bytes;
 use super::Server;
 use crate::{client::CallId, contract::process::Ticket, state::replica::FROM_SINK};
 
-/// Notes that the handler of a sink makes a call. The call must not share its entry with others.
-pub fn set_call_from_sink<C, R>(server: &mut Server<C, R>, call: CallId) {
-    server.client.set_from_sink(call);
-}
-
-/// Lets one message fill the outbox, or ends that. It is a fault in the simulation of a service.
-pub fn set_outbox_shrunk<C, R>(server: &mut Server<C, R>, is_shrunk: bool) {
-    server.replica.set_outbox_shrunk(is_shrunk);
-}
-
 impl<C, R> Server<C, R> {
+    /// Lets one message fill the outbox, or ends that. It is a fault in the simulation of a service.
+    pub fn set_outbox_shrunk(&mut self, is_shrunk: bool) {
+        self.replica.set_outbox_shrunk(is_shrunk);
+    }
+
+    /// Notes that the handler of a sink makes a call. The call must not share its entry with others.
+    pub fn set_call_from_sink(&mut self, call: CallId) {
+        self.client.set_from_sink(call);
+    }
+
     /// Marks an attempt if a sink makes its call.
     #[inline]
     pub(super) fn mark_if_from_sink(&self, call: CallId, entry: &mut Bytes) {

@@ -45,7 +45,6 @@ pub trait Rows: fmt::Debug + Send + Sync + RefUnwindSafe {
     fn failure(&self) -> Option<ReadFailure>;
 
     /// Returns the bytes of all rows that reads have returned so far.
-    #[doc(hidden)]
     fn bytes_read(&self) -> u64 {
         0
     }

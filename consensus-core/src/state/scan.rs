@@ -27,7 +27,6 @@ pub(super) fn end_of_prefix(prefix: &str) -> Option<String> {
 }
 
 /// Returns the [`KeyPage::next`] of a page that ends just before `key`.
-#[doc(hidden)]
 pub fn next_at(key: &str, order: Order) -> String {
     match order {
         Order::Ascending => key.to_owned(),
@@ -36,7 +35,6 @@ pub fn next_at(key: &str, order: Order) -> String {
 }
 
 /// Returns the [`KeyPage::next`] of a page that ends with `key`.
-#[doc(hidden)]
 pub fn next_after(key: &str, order: Order) -> String {
     match order {
         Order::Ascending => successor(key),
@@ -89,7 +87,6 @@ pub struct KeyPage {
 
 /// Returns whether a page seems to have ended because its group has read much from the disk. The
 /// group has not read the next key then, and so ends the page with [`next_after`].
-#[doc(hidden)]
 pub fn has_spent_read_budget(page: &KeyPage, order: Order) -> bool {
     let Some(next) = &page.next else { return false };
     match order {
@@ -100,26 +97,22 @@ pub fn has_spent_read_budget(page: &KeyPage, order: Order) -> bool {
 
 impl KeyRange {
     /// Returns the lowest key that the range can have.
-    #[doc(hidden)]
     pub fn first(&self) -> &str {
         (&self.start).max(&self.prefix)
     }
 
     /// Returns whether a key from [`first`](Self::first) on is in the range.
-    #[doc(hidden)]
     pub fn reaches(&self, key: &str) -> bool {
         key.starts_with(&self.prefix) && self.end.as_deref().is_none_or(|end| key < end)
     }
 
     /// Returns the lowest key above the range, if there is one. It is never below the first key.
-    #[doc(hidden)]
-    pub fn upper_end(&self) -> Option<String> {
+    pub(crate) fn upper_end(&self) -> Option<String> {
         let end = self.end.clone().into_iter().chain(end_of_prefix(&self.prefix)).min()?;
         Some(end.max(self.first().to_owned()))
     }
 
     /// Narrows the range to the keys that a scan lists before it reaches `next`.
-    #[doc(hidden)]
     pub fn keep_until(&mut self, next: String, order: Order) {
         match order {
             Order::Ascending => self.keep_from(next, Order::Descending),
@@ -128,7 +121,6 @@ impl KeyRange {
     }
 
     /// Narrows the range to the keys that a scan lists from `next` on.
-    #[doc(hidden)]
     pub fn keep_from(&mut self, next: String, order: Order) {
         match order {
             Order::Ascending if next > self.start => self.start = next,
@@ -188,7 +180,6 @@ impl KeyPage {
     }
 
     /// Does what [`merge`](Self::merge) does, for a scan in this order.
-    #[doc(hidden)]
     pub fn merge_in(order: Order, pages: Vec<Self>, limit: usize) -> Self {
         // From here on, some group may have keys that its page lacks.
         let stops = pages.iter().filter_map(|page| page.next.clone());

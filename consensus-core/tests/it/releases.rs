@@ -187,7 +187,7 @@ pub(crate) fn group_is_raised_when_all_members_know_the_version() {
 
     let raise = entry(Index(1), raise(2));
     let admit = |others: &[(u64, Program)]| {
-        releases(others).admit(&replica, (here, || membership.clone()), &raise).is_ok()
+        releases(others).admit_commands(&replica, here, || membership.clone(), &raise).is_ok()
     };
     assert!(!admit(&[(2, later), (3, former())]));
     assert!(admit(&[(2, later), (3, later)]));
@@ -248,8 +248,8 @@ pub(crate) fn command_unknown_to_a_member_is_refused() {
         let unknown = entry(Index(1), delete());
         assert!(releases.accept(&replica, || membership.clone(), &put("1")).is_ok());
         assert!(releases.accept(&replica, || membership.clone(), &delete()).is_err());
-        assert!(releases.admit(&replica, (here, || membership.clone()), &known).is_ok());
-        let refused = releases.admit(&replica, (here, || membership.clone()), &unknown);
+        assert!(releases.admit_commands(&replica, here, || membership.clone(), &known).is_ok());
+        let refused = releases.admit_commands(&replica, here, || membership.clone(), &unknown);
         assert!(matches!(refused, Err(NotAdmitted::Unreadable(_))));
         releases.hear(id(2), Release::of::<Store>(former()).stopped(true));
         let taken = releases.accept(&replica, || membership.clone(), &delete());
@@ -259,7 +259,7 @@ pub(crate) fn command_unknown_to_a_member_is_refused() {
         assert_eq!(taken.is_ok(), program == all, "{taken:?}");
 
         releases.set_stopped(true);
-        let refused = releases.admit(&replica, (here, || membership.clone()), &known);
+        let refused = releases.admit_commands(&replica, here, || membership.clone(), &known);
         assert!(matches!(refused, Err(NotAdmitted::Stopped)));
         let duty = releases.duty(&replica, (here, &membership), |node| node == id(3));
         assert_eq!(duty, Some(Duty::HandOver(id(3))));

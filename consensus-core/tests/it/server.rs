@@ -8,7 +8,7 @@ use consensus_core::{
     client::{Attempt, Attempted, Failure, Request},
     codec::Encode,
     divergence::{Report, StateDigest},
-    internal::{Inspection, RepairStep, end_divergence, hold_for_repair},
+    internal::{Inspection, RepairStep},
     replica::{Body, ClockReading, GroupCommand, Replica, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::{Change, Look, Store},
@@ -278,8 +278,8 @@ fn diverged_replica_follows_in_silence() {
     let mut leader = Leader::new();
     assert_eq!(diverge(&mut leader), [Err(Failure::Refused(SubmitError::LeadershipLost))]);
 
-    assert!(!end_divergence(&mut leader.server, Index(1), &mut Vec::new()));
-    assert!(end_divergence(&mut leader.server, Index(3), &mut Vec::new()));
+    assert!(!leader.server.end_divergence(Index(1), &mut Vec::new()));
+    assert!(leader.server.end_divergence(Index(3), &mut Vec::new()));
     leader.step(Input::PeerDigest(id(3), report(2, 2)));
     assert_eq!(leader.get(), value("b"));
 }
@@ -322,7 +322,7 @@ fn repair_goes_on_after_a_snapshot() {
 #[test]
 fn abandoned_hold_ends() {
     let mut leader = Leader::new();
-    hold_for_repair(&mut leader.server, Some(Time::ZERO));
+    leader.server.hold_for_repair(Some(Time::ZERO));
     assert_eq!((leader.put("b"), leader.step(Input::Tick)), (vec![], vec![]));
     assert_eq!(leader.get(), value("a"));
     let later = Now { time: Time::ZERO + Duration::from_secs(2), node: &leader.view };

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, Input, LogProtocol, Members, Membership, NodeId, Time, Token,
     client::{Admin, Ask, Attempt, Attempted, CallError, Response},
-    internal::{Checks, check_map, check_round, set_checks},
+    internal::{Checks, check_map, check_round},
     msgpack::read_value,
     regions::{
         Action, Command, Driver, Led, Limits, LocalReplicas, Move, Mutant, Reason, RegionKeys,
@@ -719,7 +719,7 @@ impl<P: LogProtocol> World<P> {
         let mut config = server::Config::new(node, group, TIMEOUT);
         config.root = Some((GroupId::named(root_of(&self.names[&group]).0), self.groups.layout));
         config.first_attempt = Attempt(self.random.any() >> 3);
-        set_checks(&mut config, Some(Checks::CorrectProgram));
+        config.checks = Some(Checks::CorrectProgram);
         let server = Server::new(config, STATE.replica(group), &mut Vec::new());
         let hosted = Hosted {
             server,

@@ -13,7 +13,7 @@ use consensus_core::{
     client::{Answered, Attempted, CallError, CallId, Failure},
     codec::Encode,
     divergence::Verdict,
-    internal::{self, Ending, set_outbox_shrunk},
+    internal::Ending,
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
     server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
@@ -284,7 +284,7 @@ impl ReplicaHost {
         let _guard = AbortOnPanic("replica");
         let mut now = self.context.clock.now();
         if let Some(simulation) = simulation::hooks() {
-            set_outbox_shrunk(&mut self.server, simulation.are_outboxes_shrunk());
+            self.server.set_outbox_shrunk(simulation.are_outboxes_shrunk());
         }
         let has_role_run = matches!(mail, Mail::Work { has_role_run: true });
         match mail {
@@ -745,13 +745,13 @@ impl ReplicaHost {
     /// Holds back new entries for a repair, or admits them again.
     pub(crate) fn hold_for_repair(&mut self, is_held: bool) {
         let from = is_held.then(|| self.now());
-        internal::hold_for_repair(&mut self.server, from);
+        self.server.hold_for_repair(from);
         self.input(Input::Tick);
     }
 
     /// Lets the replica serve again, because all replicas were found equal at `index`.
     pub(crate) fn end_divergence(&mut self, index: Index) -> Result<(), String> {
-        if !internal::end_divergence(&mut self.server, index, &mut self.effects) {
+        if !self.server.end_divergence(index, &mut self.effects) {
             return Err("it differs again; correct the commands first".to_owned());
         }
         self.carry_out(self.now());

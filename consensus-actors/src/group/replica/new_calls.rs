@@ -5,7 +5,6 @@ use std::{mem, time::Duration};
 use consensus_core::{
     Outcome, Time,
     client::{Ask, CallError},
-    internal::set_call_from_sink,
     operation_name,
     server::{Effect, Event, Input},
 };
@@ -101,7 +100,7 @@ impl ReplicaHost {
         }
         let Some(Effect::Note(Event::Started(call))) = self.effects.last() else { return };
         if passes_full_outbox {
-            set_call_from_sink(&mut self.server, *call);
+            self.server.set_call_from_sink(*call);
         }
         if age_ms > 0 {
             self.server.backdate(*call, Duration::from_millis(age_ms.into()));

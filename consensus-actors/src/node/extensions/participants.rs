@@ -7,7 +7,6 @@ use std::{
 
 use consensus_core::{
     NodeId,
-    internal::split_off_replies,
     transaction::{Answer, DEMAND_GRACE, Decision, TransactionCommand, TransactionId},
 };
 use tokio::{
@@ -191,7 +190,7 @@ async fn find_decision(
     } else {
         services.send_to_group(home, &TransactionCommand::Resolve { id, expires }, None).await?
     };
-    match split_off_replies(answer) {
+    match answer.split_off_replies() {
         (Answer::Decided(decision), _) => Ok(decision),
         _ => Ok(None),
     }

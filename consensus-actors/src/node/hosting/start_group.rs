@@ -307,7 +307,7 @@ impl NodeActor {
         {
             config.bug = crate::base::known_bugs::KnownBug::of_core();
         }
-        consensus_core::internal::set_checks(&mut config, crate::base::invariants::checks());
+        config.checks = crate::base::invariants::checks();
         config.observer = crate::base::simulation::hooks().map(|simulation| simulation.observer());
         config.root = new.family.as_ref().map(|family| (root_id(&new.name), family.layout));
         config.deadline = settings.get(&DEADLINE);

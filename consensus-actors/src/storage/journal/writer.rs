@@ -4,7 +4,6 @@ use std::sync::{Arc, atomic::Ordering};
 
 use consensus_core::{
     GroupId, Token,
-    internal::seal_segment,
     journal::{Journal, JournalError},
 };
 use tokio::time::Instant;
@@ -95,7 +94,7 @@ impl Writer {
     /// Those of [`Self::commit`].
     pub(super) fn seal(&mut self) -> Result<u64, JournalError> {
         self.commit()?;
-        let sealed = seal_segment(&mut self.journal);
+        let sealed = self.journal.seal();
         self.report_error(sealed)
     }
 

@@ -27,10 +27,8 @@ pub(crate) use comparing::{compare, is_reordered};
 pub(crate) use deserializer::Deserializer;
 pub use error::EncodeError;
 pub(crate) use flat::{read_flat, read_flat_with_key};
-#[doc(hidden)]
 pub use nesting::single_values;
 pub(crate) use nesting::{first_value, is_deeper, is_wholly_known};
-#[doc(hidden)]
 pub use nils::{Nils, Places};
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -44,7 +42,7 @@ use self::serializer::encode;
 pub const COMMAND_DEPTH_MAX: u16 = 160;
 
 /// The most levels in a reply. A reply may contain an argument of a command.
-pub const REPLY_DEPTH_MAX: u16 = 192;
+pub(crate) const REPLY_DEPTH_MAX: u16 = 192;
 
 /// The most levels in a state. The reader of states accepts no more.
 ///

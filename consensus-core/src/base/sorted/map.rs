@@ -104,13 +104,8 @@ impl<K, V> SortedMap<K, V> {
         self.values.into_iter()
     }
 
-    /// Returns the entry with the smallest key.
-    pub fn first_key_value(&self) -> Option<(&K, &V)> {
-        self.keys.first().zip(self.values.first())
-    }
-
     /// Returns the entry with the largest key.
-    pub fn last_key_value(&self) -> Option<(&K, &V)> {
+    pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
         self.keys.last().zip(self.values.last())
     }
 
@@ -169,7 +164,7 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     /// Returns the stored key and the value of `key`.
-    pub fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
+    pub(crate) fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
         let at = self.keys.search(key).ok()?;
         self.keys.0.get(at).zip(self.values.get(at))
     }
@@ -214,7 +209,7 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     /// Removes the entries from `key` on, and returns them.
-    pub fn split_off(&mut self, key: &K) -> Self {
+    pub(crate) fn split_off(&mut self, key: &K) -> Self {
         let (Ok(at) | Err(at)) = self.keys.search(key);
         Self { keys: SortedSet(self.keys.0.split_off(at)), values: self.values.split_off(at) }
     }

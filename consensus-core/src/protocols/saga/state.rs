@@ -204,7 +204,7 @@ impl State {
     ///
     /// # Errors
     /// [`OrderError`] with the reason why not.
-    pub fn permits(&self, graph: &Graph, order: &Order) -> Result<(), OrderError> {
+    pub(crate) fn permits(&self, graph: &Graph, order: &Order) -> Result<(), OrderError> {
         let is_over = match self.verdict(graph) {
             Some(Verdict::Completed) => *order != Order::Revoke,
             Some(Verdict::Compensated(_) | Verdict::Abandoned) => true,

@@ -6,36 +6,6 @@ use std::{any::Any, collections::VecDeque, panic::catch_unwind};
 use super::Program;
 use crate::state::{parts::Parts, state_machine::StateMachine};
 
-/// The user's commands in an entry, as the leader has decoded them for its checks.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Decoded<C> {
-    /// None: the entry has no such command, or is decoded when it is applied.
-    Nothing,
-    /// A single command.
-    Command(C),
-    /// The commands of a batch.
-    Batch(Vec<C>),
-}
-
-impl<C> Decoded<C> {
-    /// Returns the command, if it is a single one.
-    pub fn into_command(self) -> Option<C> {
-        match self {
-            Self::Command(command) => Some(command),
-            Self::Nothing | Self::Batch(_) => None,
-        }
-    }
-
-    /// Returns a reference to the command, if it is a single one.
-    pub fn command(&self) -> Option<&C> {
-        match self {
-            Self::Command(command) => Some(command),
-            Self::Nothing | Self::Batch(_) => None,
-        }
-    }
-}
-
 /// A single command or a batch, of any state machine.
 pub trait Commands: Any + Send {
     /// Decodes a command and adds it. One that panics while it is decoded does so on every
@@ -83,20 +53,11 @@ impl<S: StateMachine> Typed<S> {
         }
     }
 
-    pub(crate) fn erase(decoded: Decoded<S::Command>) -> Option<Box<dyn Commands>> {
-        Some(Box::new(match decoded {
-            Decoded::Nothing => return None,
-            Decoded::Command(command) => Self::Single(Some(command)),
-            Decoded::Batch(commands) => Self::Batch(commands.into_iter().map(Some).collect()),
-        }))
-    }
-
-    pub(crate) fn decoded(commands: Option<Box<dyn Commands>>) -> Decoded<S::Command> {
-        let typed = commands.and_then(|commands| (commands as Box<dyn Any>).downcast().ok());
-        match typed.map(|boxed| *boxed) {
-            None | Some(Self::Single(None)) => Decoded::Nothing,
-            Some(Self::Single(Some(command))) => Decoded::Command(command),
-            Some(Self::Batch(commands)) => Decoded::Batch(commands.into_iter().flatten().collect()),
+    /// Returns the command among `commands`, if it is a single one.
+    pub(crate) fn into_single(commands: Box<dyn Commands>) -> Option<S::Command> {
+        match *(commands as Box<dyn Any>).downcast::<Self>().ok()? {
+            Self::Single(command) => command,
+            Self::Batch(_) => None,
         }
     }
 }

@@ -15,8 +15,8 @@ use std::{
 };
 
 use bytes::Bytes;
+pub use commands::Commands;
 pub(crate) use commands::Typed;
-pub use commands::{Commands, Decoded};
 pub(crate) use observer::copy_for;
 pub use observer::{Cause, Observed, Observer};
 pub use program::Program;
@@ -208,7 +208,6 @@ pub trait AnyState: Any + Send {
     fn keep_fields(&mut self, kept: &[String]);
     /// Does what [`Self::keep_fields`] does, after a command. Returns a field whose new value is
     /// discarded.
-    #[doc(hidden)]
     fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str> {
         self.keep_fields(kept);
         None
@@ -221,26 +220,22 @@ pub trait AnyState: Any + Send {
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
 
     /// Returns the keys of a family in memory below `end`, the highest first.
-    #[doc(hidden)]
     fn keys_below(&self, end: Option<&str>) -> Box<dyn Iterator<Item = &str> + '_> {
         let _ = end;
         Box::new(std::iter::empty())
     }
 
     /// Returns the states of a family, if it has indexes.
-    #[doc(hidden)]
     fn as_indexed(&self) -> Option<&dyn IndexedStates> {
         None
     }
 
     /// Returns the states of a family, if they are on disk.
-    #[doc(hidden)]
     fn as_stored(&self) -> Option<&StoredStates> {
         None
     }
 
     /// Does what [`Self::as_stored`] does, for changes.
-    #[doc(hidden)]
     fn as_stored_mut(&mut self) -> Option<&mut StoredStates> {
         None
     }

@@ -41,7 +41,7 @@ impl Program {
 
     /// Returns the same program with all commands.
     #[must_use]
-    pub fn with_all_commands(self) -> Self {
+    pub(crate) fn with_all_commands(self) -> Self {
         Self { lacks: &[], ..self }
     }
 
@@ -55,11 +55,6 @@ impl Program {
     #[must_use]
     pub fn with_form(self, form: u32) -> Self {
         Self { form, ..self }
-    }
-
-    /// Returns the fields of the state.
-    pub fn fields<S: StateMachine>(self) -> &'static [&'static str] {
-        self.fields_of(StateType::of::<S>())
     }
 
     pub(crate) fn fields_of(self, state: &StateType) -> &'static [&'static str] {
@@ -102,7 +97,7 @@ impl Program {
     }
 
     /// Returns whether the program has this command, provided that the state machine has it.
-    pub fn knows(self, command: &str) -> bool {
+    pub(crate) fn knows(self, command: &str) -> bool {
         !self.lacks.contains(&command)
     }
 

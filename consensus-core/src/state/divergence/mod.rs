@@ -64,7 +64,7 @@ impl Reports {
     }
 
     /// Returns the latest report of a member.
-    pub fn latest(&self, node: NodeId) -> Option<&Report> {
+    pub(crate) fn latest(&self, node: NodeId) -> Option<&Report> {
         self.by_node.get(&node)?.values().next_back()
     }
 
@@ -86,7 +86,12 @@ impl Reports {
     }
 
     /// Compares the state of `node` at `index` with the others. `None` if too few have reported.
-    pub fn verdict(&self, node: NodeId, index: Index, membership: &Membership) -> Option<Verdict> {
+    pub(crate) fn verdict(
+        &self,
+        node: NodeId,
+        index: Index,
+        membership: &Membership,
+    ) -> Option<Verdict> {
         let report = |node| self.at(node, index);
         let own = report(node)?;
         let voters = || membership.voters().voters();

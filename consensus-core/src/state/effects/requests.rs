@@ -66,17 +66,26 @@ pub enum EffectCommand {
     /// Removes the dead letter with this revision.
     DropLetter(u64),
     /// Does what [`Self::Deliver`] does, if the sender or the receiver was split.
-    #[doc(hidden)]
-    DeliverWithin { from: GroupId, spans: Spans, messages: Vec<Item> },
+    DeliverWithin {
+        /// The sending group.
+        from: GroupId,
+        /// The keys between which these are all messages.
+        spans: Spans,
+        /// The messages, in order.
+        messages: Vec<Item>,
+    },
     /// Does what [`Self::Acknowledge`] does, if the group has this epoch. In another one, the
     /// revisions may be those of other messages.
-    #[doc(hidden)]
     AcknowledgeIn(u64, Vec<u64>),
     /// Removes a message to a sink from the outbox, and applies the sink's reply to the sending
     /// state. It does nothing if the message is gone. The entry's own reply is 0 if the message has
     /// to stay because the dead letters are full, and otherwise 1.
-    #[doc(hidden)]
-    Complete { revision: u64, command: Bytes },
+    Complete {
+        /// The revision of the message.
+        revision: u64,
+        /// The reply.
+        command: Bytes,
+    },
 }
 
 impl EffectCommand {
@@ -161,23 +170,17 @@ pub enum EffectQuery {
         after: u64,
     },
     /// Answers a query for all keys with the keys of a span, if the group owns that.
-    #[doc(hidden)]
     Within(Span, Bytes),
     /// Answers with the group's [`Ownership`](crate::spans::Ownership), if it has that record.
-    #[doc(hidden)]
     Ownership,
     /// Answers with the positions at which regions have begun before they were merged into this one.
-    #[doc(hidden)]
     FormerBounds,
     /// Answers with a [`LookupAnswer`](crate::index::LookupAnswer).
-    #[doc(hidden)]
     Lookup(Box<Lookup>),
     /// Does what [`Self::Scan`] does, from the highest key down.
-    #[doc(hidden)]
     ScanDown(KeyRange),
     /// Answers with the state itself, as an [`ExportedState`](crate::internal::ExportedState). A
     /// family takes it as the query of a scan.
-    #[doc(hidden)]
     Export,
 }
 
@@ -185,19 +188,16 @@ impl EffectQuery {
     const TAG: u8 = 32;
 
     /// Returns whether it is a scan or a lookup.
-    #[doc(hidden)]
     pub fn lists_keys(&self) -> bool {
         matches!(self, Self::Scan(_) | Self::ScanDown(_) | Self::Lookup(_))
     }
 
     /// Returns whether an encoded query is [`Self::Export`].
-    #[doc(hidden)]
     pub fn is_export(query: &[u8]) -> bool {
         Self::in_request(query) == Some(Self::Export)
     }
 
     /// Returns the query for the keys of a span.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(self, span: &Span) -> Self {
         if span.is_all() { self } else { Self::Within(span.clone(), self.to_request()) }
@@ -252,7 +252,6 @@ pub struct EventPage {
     pub has_more: bool,
     /// Set if the events below and above this position must be read apart from each other: their
     /// oldest ones begin at different revisions, or two of them share a revision.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divide_at: Option<String>,
 }

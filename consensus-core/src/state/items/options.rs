@@ -27,7 +27,7 @@ pub struct Limit {
 
 impl Limit {
     /// Returns whether a list has no room for another item.
-    pub fn is_reached_by(self, list: &ItemList) -> bool {
+    pub(crate) fn is_reached_by(self, list: &ItemList) -> bool {
         list.len() >= self.items || list.bytes() >= self.bytes
     }
 
@@ -49,7 +49,6 @@ impl Limit {
 }
 
 /// The options of the macros that concern effects.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// How many events a group retains; `None` if it has none.

@@ -37,7 +37,6 @@ pub(super) struct Absence {
 
 impl Releases {
     /// Notes whether all members without this node's program are down, and for how long.
-    #[doc(hidden)]
     pub fn watch_absence(
         &mut self,
         (here, membership): (NodeId, &Membership),
@@ -75,7 +74,6 @@ impl Releases {
     }
 
     /// Notes that this node has skipped a snapshot, because the group is not raised yet.
-    #[doc(hidden)]
     pub fn on_skipped_snapshot(&mut self) {
         if let Some(absence) = &mut self.absence {
             absence.skipped_snapshots = absence.skipped_snapshots.saturating_add(1);

@@ -6,11 +6,7 @@ use bytes::Bytes;
 use super::Releases;
 use crate::{
     contract::membership::{Membership, voters::NodeId},
-    state::{
-        any_state::Typed,
-        replica::{AnyState, Commands, Decoded, EnvelopeRef, GroupCommand, Replica, check_each},
-        state_machine::StateMachine,
-    },
+    state::replica::{AnyState, Commands, EnvelopeRef, GroupCommand, Replica, check_each},
 };
 
 /// The reason why a leader does not put an entry into the log.
@@ -55,35 +51,12 @@ impl Releases {
         check_each(command, known).map_err(|unknown| unknown.to_string())
     }
 
-    /// Checks whether the leader, which is this node, may put an entry into the log. All replicas
-    /// must be able to apply it. Returns the user's command, for [`Replica::apply_read`].
+    /// Checks whether the leader, which is the node `here`, may put an entry into the log. All
+    /// replicas must be able to apply it. Returns the user's commands in it.
     ///
     /// # Errors
     /// [`NotAdmitted`].
-    pub fn admit<S: StateMachine>(
-        &self,
-        replica: &Replica<S>,
-        (here, membership): (NodeId, impl FnOnce() -> Membership),
-        entry: &Bytes,
-    ) -> Result<Option<S::Command>, NotAdmitted> {
-        self.admit_decoded(replica, (here, membership), entry).map(Decoded::into_command)
-    }
-
-    /// Checks an entry as [`Self::admit`] does, and also returns the commands of a batch, for
-    /// [`Replica::apply_decoded`].
-    ///
-    /// # Errors
-    /// [`NotAdmitted`].
-    pub fn admit_decoded<S: StateMachine>(
-        &self,
-        replica: &Replica<S>,
-        (here, membership): (NodeId, impl FnOnce() -> Membership),
-        entry: &Bytes,
-    ) -> Result<Decoded<S::Command>, NotAdmitted> {
-        self.admit_commands(replica, here, membership, entry).map(Typed::<S>::decoded)
-    }
-
-    pub(crate) fn admit_commands<S: AnyState + ?Sized>(
+    pub fn admit_commands<S: AnyState + ?Sized>(
         &self,
         replica: &Replica<S>,
         here: NodeId,

@@ -120,7 +120,6 @@ impl Release {
     }
 
     /// Returns the release with an earlier version of the framework, for a simulated node.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_framework(mut self, framework: u32) -> Self {
         self.versions.framework = framework;
@@ -150,7 +149,6 @@ impl Release {
     }
 
     /// Sets the node's build, and the schema of its state.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_build(self, build: Option<Build>, state: &StateType) -> Self {
         let description = state.description.filter(|_| build.is_some());
@@ -163,7 +161,6 @@ impl Release {
     }
 
     /// Returns whether both come from one program with the same settings, whatever its nodes do.
-    #[doc(hidden)]
     pub fn is_same_program(&self, other: &Self) -> bool {
         let Self { is_stopped, is_leaving, is_behind, .. } = *other;
         *other == Self { is_stopped, is_leaving, is_behind, ..self.clone() }
@@ -227,7 +224,7 @@ impl Releases {
     /// Tolerates members that lie. So many of them can delay a later version of the program, but
     /// cannot make this node refuse a command or reset a field.
     #[must_use]
-    pub fn tolerating(self, faulty_max: usize) -> Self {
+    pub(crate) fn tolerating(self, faulty_max: usize) -> Self {
         Self { faulty_max, ..self }
     }
 
@@ -277,7 +274,7 @@ impl Releases {
     }
 
     /// Returns whether some other node lacks a command or an argument that this node knows.
-    pub fn has_disputes(&self) -> bool {
+    pub(crate) fn has_disputes(&self) -> bool {
         !self.disputed.is_empty()
     }
 
@@ -314,7 +311,7 @@ impl Releases {
     /// Returns the command that raises the group from the versions `present` to those that all
     /// `members` know. `None` if there are no later ones.
     /// `members` are those that store commands.
-    pub fn raise(
+    pub(crate) fn raise(
         &self,
         here: NodeId,
         present: Versions,
@@ -367,7 +364,7 @@ impl Releases {
 
     /// Returns whether the leader may raise the group from the versions `present` to the versions
     /// `to`: all `members` know them, or the group uses them already.
-    pub fn permits(
+    pub(crate) fn permits(
         &self,
         to: Versions,
         here: NodeId,
@@ -388,7 +385,11 @@ impl Releases {
     }
 
     /// Returns whether the replicas of all `voters` are known to have stopped.
-    pub fn are_all_stopped(&self, here: NodeId, mut voters: impl Iterator<Item = NodeId>) -> bool {
+    pub(crate) fn are_all_stopped(
+        &self,
+        here: NodeId,
+        mut voters: impl Iterator<Item = NodeId>,
+    ) -> bool {
         voters.all(|voter| {
             let release = if voter == here { Some(&self.own) } else { self.others.get(&voter) };
             release.is_some_and(Release::is_stopped)
@@ -397,7 +398,7 @@ impl Releases {
 
     /// Returns a voter that can lead instead of this node, whose replica has stopped. `is_there`
     /// must return true for it, and its own replica must not have stopped.
-    pub fn successor(
+    pub(crate) fn successor(
         &self,
         here: NodeId,
         mut voters: impl Iterator<Item = NodeId>,

@@ -66,12 +66,12 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the number of commands that the batch announces and the iterator has not returned.
-    pub fn commands_left(&self) -> usize {
+    pub(crate) fn commands_left(&self) -> usize {
         self.left
     }
 
     /// Returns each command with its idempotency key.
-    pub fn with_keys(mut self) -> impl Iterator<Item = (Option<&'a [u8]>, &'a [u8])> {
+    pub(crate) fn with_keys(mut self) -> impl Iterator<Item = (Option<&'a [u8]>, &'a [u8])> {
         std::iter::from_fn(move || self.read())
     }
 
@@ -180,12 +180,12 @@ impl<'a> Iterator for BatchReplies<'a> {
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know batches.
-    pub fn knows_batches(&self) -> bool {
+    pub(crate) fn knows_batches(&self) -> bool {
         self.versions.has_batches()
     }
 
     /// Returns whether all members of the group know batches with idempotency keys.
-    pub fn knows_keys_in_batches(&self) -> bool {
+    pub(crate) fn knows_keys_in_batches(&self) -> bool {
         self.versions.has_key_settings()
     }
 

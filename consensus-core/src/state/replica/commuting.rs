@@ -67,7 +67,7 @@ pub fn marked(entry: Bytes, commutes: bool) -> Bytes {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the last entry was a barrier. Only then is the state that of other replicas
     /// at this index, and can be saved.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.unsettled.is_none()
     }
 

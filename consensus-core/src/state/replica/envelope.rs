@@ -15,7 +15,7 @@ use crate::{
 
 /// The maximum age of a command when it is proposed. The leader replaces an earlier time with the
 /// current one.
-pub const STAMP_AGE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const STAMP_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The bit in the first byte of an entry that commutes with the entries of other keys.
 pub(super) const COMMUTES: u8 = 0x10;
@@ -87,7 +87,7 @@ impl Envelope {
     /// clock can neither put a future time into the log nor keep the time in the log from
     /// advancing. Most envelopes are returned unchanged.
     #[inline]
-    pub fn stamped(encoded: Bytes, latest: WallTime) -> Bytes {
+    pub(crate) fn stamped(encoded: Bytes, latest: WallTime) -> Bytes {
         let earliest = latest.0.saturating_sub(STAMP_AGE_MAX.as_millis() as u64);
         Self::within(encoded, WallTime(earliest), latest)
     }

@@ -68,7 +68,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// # Errors
     /// [`RestoreError`].
-    #[doc(hidden)]
     pub fn read_saved_head(&mut self, input: &mut dyn Read) -> Result<SavedHead, RestoreError> {
         self.program = Program::former(u32::MAX, &[]);
         let form = self.load_up_to_effects(input, false)?;

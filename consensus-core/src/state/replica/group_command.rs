@@ -63,7 +63,6 @@ pub enum GroupCommand {
     /// An entry about timers, messages, singletons or deletion.
     Effect(EffectCommand),
     /// An entry that moves keys between two regions.
-    #[doc(hidden)]
     HandOver(Step),
     /// A group that holds locks asks the home for the decision. Unlike after
     /// [`TransactionCommand::Resolve`], the home then gives the transaction up within seconds.
@@ -74,30 +73,24 @@ pub enum GroupCommand {
         expires: WallTime,
     },
     /// An entry with which an operator compares the replicas, or replaces states that differ.
-    #[doc(hidden)]
     Repair(RepairStep),
     /// The numbers of a group that is new in a restored cluster jump above those of the old one.
-    #[doc(hidden)]
     JumpNumbers,
     /// An entry of a transaction whose idempotency key belongs to one of its states.
-    #[doc(hidden)]
     ScopedTransaction(TransactionCommand, KeyTask),
     /// Removes the idempotency keys and sessions that have expired, with their replies. Otherwise
     /// they stay until the next key or session is added.
-    #[doc(hidden)]
     DropExpired {
         /// If set, also removes the events and the ended sagas that are older than this.
         history_age: Option<Duration>,
     },
     /// Removes some of the expired idempotency keys that a merge has put behind younger ones. Replies
     /// with the `after` of the next such entry, or with `None` if no key is left to look at.
-    #[doc(hidden)]
     DropRenewedKeys {
         /// The key after which to look; empty at first.
         after: Bytes,
     },
     /// The leader confirms results, and says whose results count from now on.
-    #[doc(hidden)]
     Claim(Box<Claim>),
 }
 
@@ -112,7 +105,7 @@ impl GroupCommand {
 
     /// Returns the framework's command in an entry of the log, if the entry has one.
     #[inline]
-    pub fn in_entry(entry: &[u8]) -> Option<Self> {
+    pub(crate) fn in_entry(entry: &[u8]) -> Option<Self> {
         Self::decode_copy(Self::encoded_in_entry(entry)?)
     }
 
@@ -210,7 +203,7 @@ impl TransactionCommand {
     }
 
     /// Does the same for an entry that may have a task for an idempotency key.
-    pub(crate) fn to_request_with(&self, task: Option<&KeyTask>) -> Bytes {
+    pub fn to_request_with(&self, task: Option<&KeyTask>) -> Bytes {
         /// Has room for a few short calls.
         const USUAL_BYTES: usize = 192;
         let mut bytes = Vec::with_capacity(USUAL_BYTES);

@@ -22,7 +22,6 @@ use crate::{
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Builds the indexes of a new or restored replica, so that its first lookup need not.
-    #[doc(hidden)]
     pub fn build_indexes(&self) {
         if let Some(states) = self.machine.as_indexed() {
             states.indexes();

@@ -56,12 +56,10 @@ use std::{collections::BTreeSet, mem, time::Duration};
 
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies};
 use bytes::Bytes;
-#[doc(hidden)]
 pub use commuting::marked;
 pub(crate) use commuting::{commuting_key, is_marked, key_hash};
-#[doc(hidden)]
 pub use disk::StoredStates;
-pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
+pub use envelope::{Body, Envelope, RequestId, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK};
 pub use group_command::GroupCommand;
 pub(crate) use group_command::check_each;
@@ -70,17 +68,13 @@ pub use keys::{
 };
 pub(crate) use keys::{scoped_to_state, without_scope};
 pub(crate) use observer::Observation;
-#[doc(hidden)]
 pub use observer::key_and_operation;
 pub(crate) use pages::CopyCursor;
 pub use saved::SaveError;
 pub(crate) use saved::skip_tables;
-pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
-#[doc(hidden)]
+pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW};
 pub use size::Size;
-#[doc(hidden)]
 pub use spans::with_key_of;
-#[doc(hidden)]
 pub use undo::{Spare, Step as CommandStep, Steps};
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
@@ -88,14 +82,12 @@ use self::{
     sessions::{RequestCheck, Sessions},
     side_tables::{Ages, SideTables},
 };
-#[doc(hidden)]
-pub use super::any_state::{Cause, Observed, Observer};
 #[cfg(feature = "mutants")]
 pub use super::mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use super::mutant::Mutant;
 pub use super::{
-    any_state::{AnyReplica, AnyState, Commands, Decoded, Program, StateType},
+    any_state::{AnyReplica, AnyState, Cause, Commands, Observed, Observer, Program, StateType},
     reply::{REPLY_BYTES_MAX, Rejection, Reply},
     restore_error::RestoreError,
     stopped::{StopReason, Stopped},
@@ -372,7 +364,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// # Panics
     /// If the bytes are not a command of `S`.
-    #[doc(hidden)]
     pub fn apply_outside_log(&mut self, command: &[u8]) {
         let mut cx = Cx::new(self.group, self.applied, self.now);
         self.machine.apply_encoded(command, &mut cx, false).expect("the host has made the command");

@@ -128,7 +128,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// # Errors
     /// The reason, as text.
     #[inline]
-    pub fn check_state_keys(&self, request: &[u8]) -> Result<(), String> {
+    pub(crate) fn check_state_keys(&self, request: &[u8]) -> Result<(), String> {
         if self.state_type.is_family && request.len() > STATE_KEY_BYTES_MAX {
             self.check_long_request(request)
         } else {
@@ -182,7 +182,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// # Errors
     /// The version that the command needs, as text.
-    pub fn check_version(&self, command: &[u8]) -> Result<(), String> {
+    pub(crate) fn check_version(&self, command: &[u8]) -> Result<(), String> {
         if self.versions.program < self.program.version()
             && let Some(name) = operation_name(command)
             && (self.state_type.since)(name) > self.versions.program

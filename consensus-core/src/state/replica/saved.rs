@@ -98,7 +98,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns whether a snapshot of the replica has at most this many bytes.
-    #[doc(hidden)]
     pub fn fits_in(&self, bytes: usize) -> bool {
         self.write(&mut vec![0; bytes].as_mut_slice(), Nils::Ignored).is_ok()
     }
@@ -159,7 +158,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// # Errors
     /// [`RestoreError`].
-    #[doc(hidden)]
     pub fn read_ownership(
         &mut self,
         input: &mut dyn Read,

@@ -34,7 +34,7 @@ pub const SESSION_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The maximum number of sessions in a group; beyond it, the session that was idle longest is
 /// removed.
-pub const SESSIONS_MAX: usize = 65_536;
+pub(crate) const SESSIONS_MAX: usize = 65_536;
 
 /// The maximum distance of a request from the oldest unanswered one. It limits the number of
 /// replies that are kept.

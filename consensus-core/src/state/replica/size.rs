@@ -56,8 +56,7 @@ pub struct Size {
 
 impl AnyReplica {
     /// Measures some of the states whose sizes are not known. Returns false if some are left.
-    #[doc(hidden)]
-    pub fn measure_states(&mut self) -> bool {
+    pub(crate) fn measure_states(&mut self) -> bool {
         if self.is_in_hand_over() {
             return true;
         }
@@ -113,7 +112,6 @@ impl AnyReplica {
 
     /// Returns the size of a region, as [`Self::measure_states`] has found it; `None` during a
     /// hand-over. `called` is a sample of the keys of recent calls.
-    #[doc(hidden)]
     pub fn size(&self, called: &[String]) -> Option<Size> {
         if self.is_in_hand_over() {
             return None;

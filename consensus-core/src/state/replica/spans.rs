@@ -102,7 +102,6 @@ fn inner_key(request: &[u8]) -> Option<Vec<u8>> {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Puts a known bug of the hand-over back, for tests that must find it.
     #[cfg(feature = "mutants")]
-    #[doc(hidden)]
     pub fn set_range_bug(&mut self, bug: Mutant) {
         self.hand_over_bugs = Bugs::only(bug);
     }
@@ -113,14 +112,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns which keys the group owns, unless it takes all that it is sent.
-    #[doc(hidden)]
     #[inline]
     pub fn ownership(&self) -> Option<&Ownership> {
         self.region.as_ref().map(|region| &region.own)
     }
 
     /// Returns the id of the last hand-over that has changed which keys the group owns.
-    #[doc(hidden)]
     pub fn epoch(&self) -> u64 {
         self.ownership().map_or(0, |ownership| ownership.epoch)
     }
@@ -512,7 +509,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Gives a restored replica the span that `settlement` assigns to it in a new cluster, and
     /// removes all data that it does not keep. This ends any hand-over that was running when the
     /// replica was saved.
-    #[doc(hidden)]
     pub fn settle(&mut self, settlement: &Settlement) {
         // A root that never had a hand-over keeps all of its keys.
         if self.region.is_none() && settlement.epoch == 0 {

@@ -102,7 +102,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns whether all members of the group know transactions.
-    pub fn knows_transactions(&self) -> bool {
+    pub(crate) fn knows_transactions(&self) -> bool {
         self.versions.has_transactions()
     }
 

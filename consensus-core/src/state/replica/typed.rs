@@ -4,11 +4,11 @@ use std::io::Read;
 
 #[cfg(feature = "mutants")]
 use super::Mutant;
-use super::{Decoded, Program, Replica, Reply, RestoreError, StateType};
+use super::{Program, Replica, RestoreError, StateType};
 #[cfg(feature = "mutants")]
 use crate::base::bug_switch::Bugs;
 use crate::{
-    contract::{log::Decided, process::GroupId},
+    contract::process::GroupId,
     state::{any_state::Typed, state_machine::StateMachine},
 };
 
@@ -58,33 +58,13 @@ impl<S: StateMachine> Replica<S> {
         self
     }
 
-    /// Applies the next committed entry, as [`Self::apply`] does. The leader passes the command
-    /// that it [read](Self::check) before it put the entry into the log, so that the command is not
-    /// decoded again.
-    pub fn apply_read(
-        &mut self,
-        decided: &Decided,
-        command_read: Option<S::Command>,
-    ) -> Option<Reply> {
-        self.apply_decoded(decided, command_read.map_or(Decoded::Nothing, Decoded::Command))
-    }
-
-    /// Applies the next committed entry, as [`Self::apply_read`] does, also if it is a batch.
-    pub fn apply_decoded(
-        &mut self,
-        decided: &Decided,
-        decoded: Decoded<S::Command>,
-    ) -> Option<Reply> {
-        self.apply_commands(decided, Typed::<S>::erase(decoded))
-    }
-
     /// Checks whether a command can be put into the log: every replica of this program must be able
     /// to read it, and the group's version must accept it. Returns the decoded command of the user.
     ///
     /// # Errors
     /// The reason why it cannot, as text.
     pub fn check(&self, envelope: &[u8]) -> Result<Option<S::Command>, String> {
-        Ok(Typed::<S>::decoded(self.check_entry(envelope)?).into_command())
+        Ok(self.check_entry(envelope)?.and_then(Typed::<S>::into_single))
     }
 
     /// Checks whether a command without an envelope can be put into the log, as [`Self::check`]
@@ -93,6 +73,6 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// The reason why it cannot, as text.
     pub fn check_command(&self, command: &[u8]) -> Result<Option<S::Command>, String> {
-        Ok(Typed::<S>::decoded(self.check_and_decode(command)?).into_command())
+        Ok(self.check_and_decode(command)?.and_then(Typed::<S>::into_single))
     }
 }

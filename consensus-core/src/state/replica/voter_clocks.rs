@@ -232,7 +232,7 @@ impl VoterClocks {
     }
 
     /// Returns whether the wall clocks of a majority of the voters have reached `time`.
-    pub fn have_reached(&self, time: WallTime, now: Time, own: ClockReading) -> bool {
+    pub(crate) fn have_reached(&self, time: WallTime, now: Time, own: ClockReading) -> bool {
         let walls =
             self.walls.with_own(Origins::new(own, now).wall).saturating_add(nanoseconds(now));
         time <= wall_time(walls)

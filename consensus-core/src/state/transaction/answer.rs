@@ -179,14 +179,13 @@ impl Decode for Answer {
 
 impl Answer {
     /// Turns an answer to `Resolve` into [`Self::Decided`], and the task for the `Finish` that follows.
-    pub(crate) fn split_off_replies(self) -> (Self, Option<KeyTask>) {
+    pub fn split_off_replies(self) -> (Self, Option<KeyTask>) {
         let Self::Repeated { replies, others } = self else { return (self, None) };
         let task = KeyTask::Store(KeptReplies::new(replies, others));
         (Self::Decided(Some(Decision::Commit)), Some(task))
     }
 
     /// Returns what a region would answer that was deleted, after it had finished all transactions.
-    #[doc(hidden)]
     pub fn of_deleted_group(command: &super::TransactionCommand) -> Self {
         match command {
             super::TransactionCommand::Resolve { .. } => Self::Decided(Some(Decision::Abort)),

@@ -33,7 +33,7 @@ impl Parts {
 
 /// The parts of a state that transactions have locked.
 #[derive(Clone, Debug, Default)]
-pub struct LockTable {
+pub(crate) struct LockTable {
     pub(super) whole: Option<TransactionId>,
     pub(super) keys: BTreeMap<Key, TransactionId>,
 }
@@ -41,12 +41,12 @@ pub struct LockTable {
 impl LockTable {
     /// Returns whether nothing is locked.
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.whole.is_none() && self.keys.is_empty()
     }
 
     /// Returns a transaction that has locked one of these parts.
-    pub fn holder(&self, parts: &Parts) -> Option<TransactionId> {
+    pub(crate) fn holder(&self, parts: &Parts) -> Option<TransactionId> {
         self.find_holder(parts, |_| true)
     }
 
@@ -89,7 +89,7 @@ impl LockTable {
     }
 
     /// Locks parts that are free.
-    pub fn lock(&mut self, id: TransactionId, parts: &Parts) {
+    pub(crate) fn lock(&mut self, id: TransactionId, parts: &Parts) {
         match parts {
             Parts::All => self.whole = Some(id),
             Parts::Keys(keys) => self.keys.extend(keys.iter().map(|key| (key.clone(), id))),
@@ -97,7 +97,7 @@ impl LockTable {
     }
 
     /// Unlocks the parts that a transaction has locked.
-    pub fn unlock(&mut self, id: TransactionId, parts: &Parts) {
+    pub(crate) fn unlock(&mut self, id: TransactionId, parts: &Parts) {
         match parts {
             Parts::All => self.whole = self.whole.filter(|holder| *holder != id),
             Parts::Keys(keys) => {

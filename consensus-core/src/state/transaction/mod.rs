@@ -64,10 +64,10 @@ pub use cutoffs::DEMAND_GRACE;
 pub use key::KeyHome;
 pub(crate) use key::KeyState;
 pub use lock_queue::{Admission, LockQueue};
-pub use locks::LockTable;
+pub(crate) use locks::LockTable;
 pub use recovery::{Action, Heuristic, Recovery, TIME_LIMIT};
 pub(crate) use table::{Blocked, TransactionTable};
-pub use table::{UNFINISHED_MAX, Unfinished, WaitsFor};
+pub use table::{Unfinished, WaitsFor};
 
 pub use super::{
     parts::Parts,

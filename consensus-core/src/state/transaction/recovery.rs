@@ -126,7 +126,7 @@ impl Recovery {
     }
 
     /// Forgets all transactions, because another node leads.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.schedules.clear();
     }
 

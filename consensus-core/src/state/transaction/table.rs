@@ -16,7 +16,6 @@ use super::{
     locks::{ChangeTable, LockTable},
     scope::KeptReplies,
 };
-use crate::state::versions::Versions;
 use crate::{
     base::{
         codec::{
@@ -31,12 +30,13 @@ use crate::{
         parts::Parts,
         request::Call,
         transaction_id::TransactionId,
+        versions::Versions,
     },
 };
 
 /// The maximum number of prepared branches, and of decisions that participants have not carried
 /// out, in one group.
-pub const UNFINISHED_MAX: usize = 1 << 16;
+pub(crate) const UNFINISHED_MAX: usize = 1 << 16;
 
 /// The entry must wait until another transaction has released its locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,7 +45,8 @@ impl MemoryDisk {
 
     /// Makes writes or syncs of existing files report a full disk, as on a copy-on-write file
     /// system; `None` ends this. Such a write stores half of its bytes.
-    pub fn run_out_in(&mut self, operation: Option<Operation>) {
+    #[cfg(test)]
+    pub(crate) fn run_out_in(&mut self, operation: Option<Operation>) {
         self.full = operation;
     }
 

@@ -317,7 +317,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Commits the staged records, and has all later ones go to a new segment. Returns its number.
-    pub(crate) fn seal(&mut self) -> Result<u64, JournalError> {
+    pub fn seal(&mut self) -> Result<u64, JournalError> {
         self.commit()?;
         self.clear_torn_batch()?;
         if self.tail.as_ref().is_some_and(|tail| tail.offset > segment::HEADER_BYTES) {

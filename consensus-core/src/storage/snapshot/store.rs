@@ -259,7 +259,7 @@ impl<D: Disk> Store<D> {
 
     /// Removes the files of all snapshots before `first`, also of damaged and unfinished ones. No
     /// snapshot may be written meanwhile.
-    pub(crate) fn remove_before(&mut self, first: Index) -> Result<(), DiskError> {
+    pub fn remove_before(&mut self, first: Index) -> Result<(), DiskError> {
         self.receiving.take_if(|receiving| receiving.id.index < first);
         let kept = Vec::from_iter(self.whole.keys().copied().filter(|id| id.index >= first));
         self.prune(0, &kept)?;

@@ -8,7 +8,7 @@ use consensus_core::{
     client::{Ask, CallError},
     codec::Encode,
     effects::{EffectCommand, EffectQuery, Tables},
-    internal::{Checks, set_checks},
+    internal::Checks,
     msgpack::read_value,
     replica::{AnyReplica, Body, ClockReading, GroupCommand, Replica, Reply, Versions},
     server::{
@@ -77,7 +77,7 @@ impl Node {
     /// Returns a leader whose group has the first versions.
     pub(super) fn before_raise(group: u64) -> Self {
         let mut config = Config::new(id(1), GroupId(group), Duration::from_secs(1));
-        set_checks(&mut config, Some(Checks::CorrectProgram));
+        config.checks = Some(Checks::CorrectProgram);
         let server = Server::new(config, empty(GroupId(group)), &mut Vec::new());
         let mut node = Self {
             server,

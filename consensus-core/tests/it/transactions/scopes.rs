@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Submission, Ticket, Time,
     codec::{Decode, Encode},
-    internal::{KeptReplies, KeyTask, request_with, scoped_key, split_off_replies},
+    internal::{KeptReplies, KeyTask, scoped_key},
     replica::{Body, GroupCommand, Rejection, Replica},
     spans::{Action, Layout, Step},
     transaction::{
@@ -27,7 +27,7 @@ fn send(
     command: TransactionCommand,
     task: KeyTask,
 ) -> Result<Answer, Rejection> {
-    let reply = group.apply(request_with(&command, Some(&task)))?;
+    let reply = group.apply(command.to_request_with(Some(&task)))?;
     Ok(Answer::decode_all(reply).expect("an answer"))
 }
 
@@ -100,7 +100,7 @@ fn recovery_stores_the_key_with_all_replies() {
     payer.restore();
     home.restore();
 
-    let (decided, task) = split_off_replies(home.demand(ID).unwrap());
+    let (decided, task) = home.demand(ID).unwrap().split_off_replies();
     assert_eq!(decided, Answer::Decided(Some(Decision::Commit)));
     let finish = TransactionCommand::Finish { id: ID, decision: Decision::Commit };
     send(&mut payer, finish, task.expect("the replies are kept")).unwrap();

@@ -24,7 +24,7 @@ use std::{
 
 use consensus_core::{
     Index, Time,
-    internal::{Tail, deleted_bytes},
+    internal::Tail,
     rows::ReadFailure,
     snapshot::{Cut, Manifest, Saved, SnapshotId},
 };
@@ -275,7 +275,7 @@ impl ReplicaHost {
         disk.unwritten.set(changed_bytes + usage.frozen_bytes);
 
         let chunk_bytes = self.context.surroundings.limits.chunk_bytes;
-        let has_deleted_much = deleted_bytes(replica) > DELETED_CHUNKS_MAX * chunk_bytes;
+        let has_deleted_much = replica.deleted_bytes() > DELETED_CHUNKS_MAX * chunk_bytes;
         let has_changed_much = usage.stored_bytes.is_some_and(|stored| {
             // A large state that stays decoded must not cause a checkpoint after each command.
             let decoded_bytes = replica.decoded_bytes().min(self.snapshots.log_bytes as usize);

@@ -7,7 +7,7 @@
 //! * `restore.rs` and `recover.rs` write a *seed*: the first state of a new cluster. They run on
 //!   files, and do not know the types of the states.
 //! * Each founder gets a copy of the seed. When it hosts a group, it builds the state from the
-//!   seed, and its log begins after the seed's first index (`node/seed/first_state.rs`).
+//!   seed, and its log begins after the seed's first index (`node/data_directory/seed/first_state.rs`).
 
 pub(crate) mod copies;
 pub(crate) mod entries;

@@ -31,7 +31,7 @@ use crate::{
     node::{
         Shared,
         directory::{
-            is_pending, is_waiting,
+            is_pending, is_waiting, requests,
             requests::{await_directory, change_directory, lost_acceptors},
             why_group_cannot_begin,
         },

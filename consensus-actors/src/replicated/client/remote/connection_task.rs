@@ -10,7 +10,6 @@ use consensus_core::{
         Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Response,
     },
     codec::{Decode, DecodeError, take_u32},
-    internal::expire_calls,
     replica::Versions,
     sorted::SortedMap,
 };
@@ -162,7 +161,7 @@ impl ConnectionTask {
         let now = self.now();
         if self.connection.is_silent() {
             // The answers wait on the link or the node is busy, and copies would make both worse.
-            expire_calls(&mut self.client, now, &mut self.effects);
+            self.client.expire_calls(now, &mut self.effects);
         } else {
             self.client.tick(now, &mut self.effects);
         }

@@ -225,7 +225,8 @@ async fn checked_groups(host: &Host, name: &str) -> Result<Vec<Arc<Group>>, Stri
     if name != METERS {
         return Ok(groups);
     }
-    let checked = async move { node::repair::check_whole_family(&groups).await.map(|()| groups) };
+    let checked =
+        async move { node::operations::repair::check_whole_family(&groups).await.map(|()| groups) };
     let result = host.process.run(checked).await.ok_or("the node has ended")?;
     result.map_err(|error| error.to_string())
 }
@@ -241,7 +242,8 @@ pub(super) async fn compare(host: &Host, name: &str) -> Result<Vec<Compared>, St
     let mut compared = Vec::new();
     for group in checked_groups(host, name).await? {
         let shared = host.shared();
-        let comparison = async move { node::repair::compare(&shared, &group, None, 100).await };
+        let comparison =
+            async move { node::operations::repair::compare(&shared, &group, None, 100).await };
         let result = host.process.run(comparison).await.ok_or("the node has ended")?;
         compared.push(result.map_err(|error| error.to_string())?);
     }
@@ -253,8 +255,9 @@ pub(super) async fn repair(host: &Host, name: &str, source: u64) -> Result<usize
     let mut replaced = 0;
     for group in checked_groups(host, name).await? {
         let shared = host.shared();
-        let repair =
-            async move { node::repair::repair(&shared, &group, node_id(source), None).await };
+        let repair = async move {
+            node::operations::repair::repair(&shared, &group, node_id(source), None).await
+        };
         let result = host.process.run(repair).await.ok_or("the node has ended")?;
         replaced += result.map_err(|error| error.to_string())?.replaced;
     }

@@ -216,7 +216,7 @@ impl Operator {
     /// Only reads, apart from the snapshot. None of this may panic, whatever the faults are.
     async fn inspect(&mut self, other: u64) {
         let request = async move |shared: Arc<Shared>| {
-            node::membership::list::describe_members(&shared).await;
+            node::operations::membership::list::describe_members(&shared).await;
             overview(&shared, LEDGER, true).await;
             open_transactions(&shared, None).await;
             node::health::diagnosis::with_placement(&shared).await;
@@ -712,7 +712,8 @@ pub(super) async fn resume(service: &Rc<Service>, random: &mut Random) {
     eventually("resume", async || {
         let shared = host.shared();
         let list_groups = move || Ok(shared.groups.all().into_values().collect());
-        let resumed = host.process.run(node::backup::resume::resume(list_groups, true)).await;
+        let resumed =
+            host.process.run(node::operations::backup::resume::resume(list_groups, true)).await;
         resumed.expect("the node runs").map(drop).map_err(|error| error.to_string())
     })
     .await;

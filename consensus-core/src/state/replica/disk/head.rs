@@ -37,7 +37,6 @@ struct Summaries {
     timers: TimerHead,
 }
 
-#[doc(hidden)]
 impl StateType {
     /// Creates the replica of a family before its first command, in empty rows.
     pub fn replica_on_disk(&'static self, group: GroupId, rows: &Arc<dyn Rows>) -> Box<AnyReplica> {
@@ -95,6 +94,11 @@ impl StateType {
 }
 
 impl AnyReplica {
+    /// Returns the size of the states that a replica on disk has deleted since its last checkpoint.
+    pub fn deleted_bytes(&self) -> usize {
+        self.stored_states().map_or(0, |states| states.deleted_bytes)
+    }
+
     fn read_head(&mut self, rows: &Arc<dyn Rows>) -> Result<Box<Self>, RestoreError> {
         let pieces = RowTable::new(rows, TableId::Head).iter_from(&[]).map(|(_, piece)| piece);
         let head = Vec::from_iter(pieces).concat();
@@ -115,7 +119,6 @@ impl AnyReplica {
     }
 }
 
-#[doc(hidden)]
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether states, idempotency keys, timers and indexes are in rows.
     #[inline]
@@ -289,9 +292,4 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(_) | None => self.program.form(),
         }
     }
-}
-
-/// Returns the size of the states that a replica on disk has deleted since its last checkpoint.
-pub fn deleted_bytes(replica: &AnyReplica) -> usize {
-    replica.stored_states().map_or(0, |states| states.deleted_bytes)
 }

@@ -11,7 +11,7 @@
 //!
 //! Only the checkpoint counts after a restart. It takes the place of a snapshot, and the log is
 //! replayed from there. `replica_file.rs` opens, imports and exports it, and
-//! `group/replica/on_disk/` decides when.
+//! `group/replica/disk/` decides when.
 //!
 //! Reads and commits block, so they must not run on a thread that sends heartbeats.
 

@@ -117,7 +117,7 @@ fn hanging_disk_takes_no_leaders() {
         let regions = groups(&host, METERS);
         let peer = service.running(2).shared();
         let shunned_regions = || {
-            let reports = peer.directory.as_ref().unwrap().regions.reports(&peer);
+            let reports = peer.regions.as_ref().unwrap().reports(&peer);
             let behind = &reports.get(&node_id(1)).unwrap().behind;
             regions.iter().filter(|region| behind.contains(&GroupId::named(&region.name))).count()
         };
