@@ -50,7 +50,7 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
     }
 
     /// Returns how many values there are.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 

@@ -86,7 +86,7 @@ impl Harness {
             graph,
             ledger,
             barrier: Barrier::default(),
-            saga: saga,
+            saga,
             now,
             epoch,
             appends: Vec::new(),
