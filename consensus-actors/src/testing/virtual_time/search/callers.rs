@@ -446,8 +446,10 @@ fn record_failure(service: &Service, id: u64, outcome: Outcome) {
 
 async fn read(service: &Service, account: &AccountClient, key: Key) -> Result {
     let length_before = service.model.borrow().length(key);
-    let end = account.end().await?;
-    service.model.borrow_mut().on_read(key, length_before, end);
+    let id = service.model.borrow_mut().begin_read();
+    let (length, last) = account.end().await?;
+    service.model.borrow_mut().on_read(key, length_before, (length, last));
+    service.model.borrow_mut().end_read(id, [(key, length)]);
     Ok(())
 }
 
@@ -472,8 +474,11 @@ async fn watch(service: &Service, account: &AccountClient, key: Key) -> Result {
 /// Reads all accounts that have money in one transaction. Their sum must be zero at any time.
 pub(super) async fn audit(service: &Service, families: &[Family<Account>]) -> Result {
     let keys = service.keys().into_iter().filter(|key| key.is_transactional());
-    let queries = keys.map(|key| account(service, families, key).statement());
+    let queries = keys.clone().map(|key| account(service, families, key).statement());
+    let id = service.model.borrow_mut().begin_read();
     let (statements,) = families[0].transaction().calls(queries).commit().await?;
+    let lengths = statements.iter().map(|(notes, _)| notes.len() as u64);
+    service.model.borrow_mut().end_read(id, keys.zip(lengths));
     let cents: i64 = statements.iter().map(|(_, cents)| cents).sum();
     let is_right = cents == 0 || !service.model.borrow().is_money_constant();
     assert!(is_right, "a transaction sees {cents} cents in all accounts together");

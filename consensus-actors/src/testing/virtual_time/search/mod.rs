@@ -61,6 +61,7 @@ mod refusals;
 mod rest;
 mod runner;
 mod scenarios;
+mod serial_order;
 mod service;
 mod sessions;
 mod storm;

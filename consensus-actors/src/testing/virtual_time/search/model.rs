@@ -2,7 +2,7 @@
 //!
 //! Each operation appends its id to the list of an account, and its reply has the position. So the
 //! history of a key is linearizable if each position has one id, and if no call gets a position
-//! below one that was known when the call began.
+//! below one that was known when the call began. `serial_order.rs` checks the order across keys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::{
     desks::Desks,
     program::{ARRIVED, FAMILIES, FIRED, NAMES, Outside, Receipt},
+    serial_order::{Lists, SerialOrder},
     trip_orders::Order,
 };
 use crate::testing::virtual_time::name_list::digest;
@@ -95,6 +96,7 @@ pub(super) type Statements = BTreeMap<Key, (Vec<u64>, i64)>;
 pub(super) struct Model {
     operations: BTreeMap<u64, Operation>,
     histories: BTreeMap<Key, History>,
+    serial_order: SerialOrder,
     last_id: u64,
     /// The digest of the list of names at each length that a caller has seen.
     digests: BTreeMap<u64, u64>,
@@ -123,7 +125,23 @@ impl Model {
         let id = self.new_id();
         self.operations
             .insert(id, Operation { key, effect, is_refused: false, is_doubtful: false });
+        self.serial_order.begin(id);
         id
+    }
+
+    /// Returns the id of a new linearizable query, or of a transaction that only reads.
+    pub(super) fn begin_read(&mut self) -> u64 {
+        let id = self.new_id();
+        self.serial_order.begin(id);
+        id
+    }
+
+    /// Records the lengths that such a read has seen.
+    pub(super) fn end_read(&mut self, id: u64, lengths: impl IntoIterator<Item = (Key, u64)>) {
+        for (key, length) in lengths {
+            self.serial_order.read(id, key, length);
+        }
+        self.serial_order.end(id, self.last_id);
     }
 
     /// Records that an operation has the outcome `not_applied`.
@@ -173,6 +191,7 @@ impl Model {
             "operation {id} gets position {position} in {key:?}, which had {length_before} before"
         );
         self.on_entry(key, position, id);
+        self.serial_order.end(id, self.last_id);
         if number == 0 {
             return;
         }
@@ -226,6 +245,7 @@ impl Model {
         decisions: BTreeMap<String, u64>,
         is_consistent: bool,
     ) {
+        std::mem::take(&mut self.serial_order).check(&self.known_lists());
         for (key, history) in &mut self.histories {
             let length = kept.get(key).copied().unwrap_or_default();
             history.ids.retain(|position, _| *position <= length);
@@ -253,6 +273,7 @@ impl Model {
         for (key, (notes, _)) in statements {
             self.check_list(*key, notes);
         }
+        self.check_serial_order(statements);
         let has = |key: Key, note: u64| statements[&key].0.contains(&note);
         for (id, operation) in &self.operations {
             if operation.is_doubtful || operation.key == Key::NAMES {
@@ -292,6 +313,18 @@ impl Model {
         self.check_order_of_messages(statements);
         self.check_order_of_replies(statements);
         self.check_bookings(statements, &outside.desks)
+    }
+
+    fn known_lists(&self) -> Lists {
+        self.histories.iter().map(|(key, history)| (*key, history.ids.clone())).collect()
+    }
+
+    fn check_serial_order(&self, statements: &Statements) {
+        let mut lists = self.known_lists();
+        for (key, (notes, _)) in statements {
+            lists.entry(*key).or_default().extend((1..).zip(notes.iter().copied()));
+        }
+        self.serial_order.check(&lists);
     }
 
     /// Checks the whole list of names. Each state that a caller has seen must be a prefix of it.
