@@ -20,7 +20,7 @@ use super::{
     program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
     reads::{read_at_any_level, write_and_read_everywhere},
     service::{Host, Service},
-    sessions, trip_orders,
+    sessions, tours, trip_orders,
 };
 use crate::{
     base::sync::lock,
@@ -34,6 +34,9 @@ use crate::{
 
 /// How many callers run on nodes.
 const CALLERS: usize = 4;
+
+/// How many callers compete for the keys of tours.
+const TOUR_CALLERS: usize = 3;
 
 /// The number of the first external client of the list of names.
 const FIRST_NAME_CLIENT: u64 = 20;
@@ -154,6 +157,9 @@ impl Callers {
         if plan.has_trips {
             let transfer_within = plan.election_timeout() * 12;
             trip_tasks = trip_orders::start(service, caller_count, transfer_within, &mut random);
+            for _ in 0..TOUR_CALLERS {
+                trip_tasks.push(spawn(tours::keep_ordering(Rc::clone(service), random.fork())));
+            }
         }
         Self { must_stop, tasks, trip_tasks }
     }

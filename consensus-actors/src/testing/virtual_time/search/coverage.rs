@@ -132,6 +132,8 @@ const ENOUGH: &[(&str, u64)] = &[
     ("timer", 4_000),
     ("timer fired under frozen faults", 400),
     ("timer fired while nodes restart", 20),
+    ("tour completed", 200),
+    ("tour undone", 200),
     ("transaction", 4_000),
     ("transaction repeated by its key", 400),
     ("transaction that reads", 3_000),

@@ -17,6 +17,7 @@ use super::{
     desks::Desks,
     program::{ARRIVED, FAMILIES, FIRED, NAMES, Outside, Receipt},
     serial_order::{Lists, SerialOrder},
+    tours::TourOrders,
     trip_orders::Order,
 };
 use crate::testing::virtual_time::name_list::digest;
@@ -100,8 +101,9 @@ pub(super) struct Model {
     last_id: u64,
     /// The digest of the list of names at each length that a caller has seen.
     digests: BTreeMap<u64, u64>,
-    /// The trips of the present cluster.
+    /// The trips and the tours of the present cluster.
     pub(super) orders: Vec<Order>,
+    pub(super) tours: TourOrders,
     decisions: BTreeMap<String, u64>,
     /// The sagas of the present cluster whose start was acknowledged.
     pub(super) errands: BTreeSet<u64>,
@@ -261,6 +263,7 @@ impl Model {
         let name_count = self.length(Key::NAMES);
         self.digests.retain(|length, _| *length <= name_count);
         self.orders.clear();
+        self.tours.clear();
         self.errands.clear();
         self.bookings.clear();
         self.visits_acknowledged = 0;

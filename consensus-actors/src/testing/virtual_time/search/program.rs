@@ -24,6 +24,7 @@ use super::{
     overload::market::{self, Market, Suppliers},
     payments::{self, CHARGE, INVOICE, Provider, Report},
     plan::Plan,
+    tours::{Stay, Tour},
     trips::{Agency, EmptySaga, Trip},
     workflows::program::{Stage, Theatre},
 };
@@ -427,6 +428,7 @@ pub(super) async fn host(
             .register::<Errand>();
         if !release.lacks_trips {
             hosting = hosting.register::<Trip>().register::<EmptySaga>();
+            hosting = hosting.register::<Tour>().register::<Stay>();
         }
         handles.sagas = Some(hosting.await?);
     }

@@ -13,7 +13,7 @@ use super::{
     on_disk::files_of_rows,
     plan::LONG_KEY_BYTES,
     service::{Host, Service, node_id, zone_of},
-    trip_orders,
+    tours, trip_orders,
 };
 use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
@@ -118,6 +118,7 @@ pub(super) async fn check_names_and_trips(service: &Rc<Service>, random: &mut Ra
         (0..state.batched).for_each(|_| service.machines.count("command applied in a batch"));
     }
     if service.plan.has_trips {
+        tours::check(service, random).await;
         trip_orders::check(service, random).await;
     }
 }

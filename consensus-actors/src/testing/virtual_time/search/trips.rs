@@ -15,6 +15,10 @@ use tokio::{
     time::sleep,
 };
 
+use super::{
+    saga_effects::{StepEffects, Steps},
+    tours,
+};
 use crate::{
     base::sync::lock,
     saga::{
@@ -27,6 +31,9 @@ use crate::{
 /// How many steps a trip has, of which the first three can be undone.
 pub(super) const STEPS: u16 = 5;
 pub(super) const UNDONE: u16 = 3;
+
+const TRIP_STEPS: Steps =
+    Steps { compensatable: UNDONE as usize, dependencies: &[(0, 2), (1, 3), (2, 3), (3, 4)] };
 
 /// A trip that is not paid for within this time is undone.
 pub(super) const DEADLINE: Duration = Duration::from_secs(120);
@@ -67,21 +74,11 @@ impl SagaDefinition for Trip {
 
     fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
         let refuses = self.refused == Some(step.0);
-        Box::pin(async move {
-            let reply = cx.get::<AgencyClient>().ask(cx.request(), refuses).await;
-            reply.map_or(StepOutcome::Unknown, StepOutcome::from).encoded()
-        })
+        Box::pin(async move { cx.get::<AgencyClient>().act(cx.request(), refuses).await.encoded() })
     }
 
     fn undo<'a>(&'a self, _: StepId, cx: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
-        Box::pin(async move {
-            let reply = cx.get::<AgencyClient>().ask(cx.request(), false).await;
-            match reply {
-                Some(Guarded::Done(_)) => Undo::Done,
-                Some(Guarded::Rejected(cause)) => Undo::Failed(cause),
-                Some(Guarded::Refused) | None => Undo::Unknown,
-            }
-        })
+        Box::pin(cx.get::<AgencyClient>().undo(cx.request()))
     }
 }
 
@@ -128,6 +125,23 @@ pub(super) struct AgencyClient {
 }
 
 impl AgencyClient {
+    pub(super) async fn act(&self, request: Request, refuses: bool) -> StepOutcome<u16> {
+        self.ask(request, refuses).await.map_or(StepOutcome::Unknown, StepOutcome::from)
+    }
+
+    pub(super) async fn undo(&self, request: Request) -> Undo {
+        match self.ask(request, false).await {
+            Some(Guarded::Done(_)) => Undo::Done,
+            Some(Guarded::Rejected(cause)) => Undo::Failed(cause),
+            Some(Guarded::Refused) | None => Undo::Unknown,
+        }
+    }
+
+    /// Counts the effects of a saga's step as those of a step of a tour.
+    pub(super) fn assign(&self, key: EffectKey, tour: u64, step: usize) {
+        lock(&self.agency.inner).steps_of_tours.insert((key.saga, key.step), (tour, step));
+    }
+
     async fn ask(&self, of: Request, refuses: bool) -> Option<Guarded<u16>> {
         let (reply, answer) = oneshot::channel();
         lock(&self.agency.inner).asked.entry(of.key).or_default().insert(self.node);
@@ -146,10 +160,31 @@ pub(super) struct Agency {
 #[derive(Default)]
 struct Inner {
     guard: Guard,
-    /// How often each effect happened.
-    effects: BTreeMap<EffectKey, u32>,
+    /// The effects in the order in which they happened.
+    effects: Vec<EffectKey>,
+    /// The tour to which a step of a saga belongs, and its number there.
+    steps_of_tours: BTreeMap<(SagaId, StepId), (u64, usize)>,
     /// The nodes that have requested each effect.
     asked: BTreeMap<EffectKey, BTreeSet<u64>>,
+}
+
+impl Inner {
+    /// Returns the effects of each step. `step_of` skips those of other sagas.
+    fn effects_by_step(
+        &self,
+        step_count: usize,
+        step_of: impl Fn(&EffectKey) -> Option<usize>,
+    ) -> Vec<StepEffects> {
+        let mut steps = vec![StepEffects::default(); step_count];
+        for (moment, key) in self.effects.iter().enumerate() {
+            let Some(step) = step_of(key) else { continue };
+            match key.op {
+                Op::Action => steps[step].done.push(moment),
+                Op::Undo => steps[step].undone.push(moment),
+            }
+        }
+        steps
+    }
 }
 
 impl Agency {
@@ -204,12 +239,12 @@ impl Agency {
                 if refuses {
                     return Err("booked out");
                 }
-                *effects.entry(of.key).or_default() += 1;
+                effects.push(of.key);
                 Ok(step)
             }),
             Op::Undo => {
                 let undone = guard.undo(of, |_: u16| {
-                    *effects.entry(of.key).or_default() += 1;
+                    effects.push(of.key);
                     Ok::<_, &str>(())
                 });
                 match undone {
@@ -239,29 +274,20 @@ impl Agency {
         several.map(|(key, _)| (key.step, key.op == Op::Undo)).collect()
     }
 
-    /// Checks that a saga ended completely, and that each of its effects happened once.
+    /// Checks that a trip ended completely, and that each of its effects happened once.
     pub(super) fn check(&self, saga: SagaId, ended: &Saga<u16>) {
+        let what = format!("{saga:?} {ended:?}");
+        assert!(matches!(ended, Saga::Completed(_) | Saga::Compensated { .. }), "{what}");
+        let step_of = |key: &EffectKey| (key.saga == saga).then_some(usize::from(key.step.0));
+        let effects = lock(&self.inner).effects_by_step(usize::from(STEPS), step_of);
+        TRIP_STEPS.check(&what, &effects, matches!(ended, Saga::Completed(_)));
+    }
+
+    pub(super) fn effects_of_tour(&self, id: u64) -> Vec<StepEffects> {
         let inner = lock(&self.inner);
-        let count = |step, op| {
-            let of = inner
-                .effects
-                .iter()
-                .filter(|(key, _)| (key.saga, key.step, key.op) == (saga, StepId(step), op));
-            of.map(|(_, times)| *times).sum::<u32>()
-        };
-        for step in 0..STEPS {
-            let done = count(step, Op::Action);
-            let undone = count(step, Op::Undo);
-            let whole = match ended {
-                Saga::Completed(_) => (done, undone) == (1, 0),
-                Saga::Compensated { .. } if step < UNDONE => done <= 1 && undone == done,
-                Saga::Compensated { .. } => (done, undone) == (0, 0),
-                Saga::Stuck { .. } | Saga::Abandoned => false,
-            };
-            assert!(
-                whole,
-                "{saga:?} {ended:?}: step {step} was done {done}, undone {undone} times"
-            );
-        }
+        inner.effects_by_step(tours::STEP_COUNT, |key| {
+            let (tour, step) = inner.steps_of_tours.get(&(key.saga, key.step))?;
+            (*tour == id).then_some(*step)
+        })
     }
 }

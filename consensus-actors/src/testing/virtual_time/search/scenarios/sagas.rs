@@ -17,10 +17,11 @@ use crate::{
         faults::{Cluster, Outage, end_all_faults},
         random::Random,
         search::{
+            callers::Callers,
             name_calls::RECOVERY,
             plan::Plan,
             program::SAGAS,
-            rest::{await_service, within},
+            rest::{await_service, check_names_and_trips, within},
             service::Service,
             trip_orders::{self, Order, TRIP_TIME_MAX},
             trips::{EmptySaga, STEPS, UNDONE},
@@ -71,6 +72,19 @@ fn leader_changes_in_every_step() {
             trip_orders::check(&service, &mut random).await;
         });
     }
+}
+
+// Goal: nested sagas end with their parents, and keys keep sagas apart, while the leader changes.
+#[test]
+fn tours_take_turns() {
+    with_trips(Protocol::Raft, async |service, mut random| {
+        let callers = Callers::start(&service, random.fork());
+        sleep(Duration::from_secs(120)).await;
+        callers.stop().await;
+        check_names_and_trips(&service, &mut random).await;
+        let (_, tally) = service.machines.seen();
+        assert!(tally.of("tour completed") > 0 && tally.of("tour undone") > 0, "{tally:?}");
+    });
 }
 
 // Goal: if wall clocks jump by an hour in either direction, no deadline comes earlier and no leader
