@@ -529,9 +529,8 @@ pub(super) enum KeyForm {
 
 impl KeyForm {
     /// Returns the forms of two calls that must find each other's key.
-    fn pair(service: &Service, id: u64) -> [Self; 2] {
+    fn pair(id: u64) -> [Self; 2] {
         match id % 5 {
-            _ if service.plan.begins_outdated => [Self::Unscoped; 2],
             0 => [Self::Unscoped; 2],
             1 => [Self::Unscoped, Self::Transitional],
             2 => [Self::Transitional, Self::Scoped],
@@ -568,8 +567,8 @@ pub(super) async fn transfer(
     let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
     let cents = random.between(1, 100) as i64;
     let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
-    let [form, other_form] = KeyForm::pair(service, id);
-    // Earlier releases store no refusal, and a key's other form is not bound by it.
+    let [form, other_form] = KeyForm::pair(id);
+    // The previous release stores no refusal, and a key's other form is not bound by it.
     let is_refusal_final = has_key && !service.plan.begins_outdated && form == other_form;
     let may_be_refused = is_refusal_final && id.is_multiple_of(2);
     let commit = async |families: &[Family<Account>], form: KeyForm| {

@@ -14,7 +14,6 @@ use super::{
     model::{Key, Lengths},
     observer::await_hand_over,
     owners::{approve_everywhere, can_take_new_key, finish_approvals, is_latest_in_force},
-    plan::OLDER_FRAMEWORK,
     program::{FAMILIES, LEDGER},
     rest::{await_service, eventually},
     service::{Host, Service, Setup, node_id},
@@ -287,16 +286,8 @@ impl Operator {
     ) -> Option<MembershipRequest> {
         let service = Rc::clone(&self.service);
         let protocol = service.plan.protocol;
-        let is_updating = service.nodes().iter().any(|other| {
-            let is_about_to_die = *other == node && action == Action::Replace;
-            service.setup(*other).release.is_outdated && !is_about_to_die
-        });
-        // EPaxos refuses a change while a running node has the older release. PBFT may do so.
-        let is_older = is_updating && service.plan.outdated_framework == OLDER_FRAMEWORK;
-        let has_epochs = protocol.is_leaderless() || service.has_keys();
         let is_rotating = service.has_keys() && !is_latest_in_force(&service);
-        let can_change = !(has_epochs && is_older || is_rotating);
-        if !can_change || self.change.is_some() || !self.is_uniform() {
+        if is_rotating || self.change.is_some() || !self.is_uniform() {
             return None;
         }
         let voters = service.nodes().len() - self.non_voters.len();
@@ -336,9 +327,8 @@ impl Operator {
     /// Gives a node a new key. The groups change to it once enough owners have approved.
     pub(super) fn rotate_key(&mut self, node: u64) {
         let service = &self.service;
-        let is_current = self.first_node_with(|setup| setup.release.is_outdated).is_none();
         let is_settled = self.change.is_none() && self.is_uniform() && is_latest_in_force(service);
-        if is_current && is_settled && can_take_new_key(service, node) {
+        if is_settled && can_take_new_key(service, node) {
             tracing::info!(target: "operator", "rotates the key of node {node}");
             service.machines.count("key rotated");
             service.owners.borrow_mut().change(None, Some(node));

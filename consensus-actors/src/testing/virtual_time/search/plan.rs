@@ -36,12 +36,8 @@ const PROTOCOLS: [Protocol; 8] = [
     Protocol::Raft,
 ];
 
-/// The versions of the framework in the previous release, and in the one before that.
+/// The version of the framework in the previous release, 0.1.4.
 const RELEASED_FRAMEWORK: u32 = 8;
-const FORMER_FRAMEWORK: u32 = 7;
-
-/// The version in a still earlier release. Only scenarios begin with it.
-pub(super) const OLDER_FRAMEWORK: u32 = 5;
 
 /// The limit of a command. The other sizes have about the same proportions to it as on a real node.
 pub(super) const COMMAND_BYTES: usize = 6 << 10;
@@ -134,8 +130,6 @@ pub(super) struct Plan {
     pub(super) liar: Option<u64>,
     /// Whether the nodes begin with the previous release of the program and of the framework.
     pub(super) begins_outdated: bool,
-    /// The version of the framework on a node that is outdated.
-    pub(super) outdated_framework: u32,
 
     /// The number of keys in each family.
     pub(super) keys: usize,
@@ -167,7 +161,7 @@ impl Plan {
     /// Returns the limits of a node.
     pub(super) fn limits(&self, is_outdated: bool) -> Limits {
         let framework_version =
-            if is_outdated { self.outdated_framework } else { Limits::REAL.framework_version };
+            if is_outdated { RELEASED_FRAMEWORK } else { Limits::REAL.framework_version };
         if self.has_meters && self.is_lean {
             return Limits {
                 framework_version,
@@ -183,14 +177,12 @@ impl Plan {
         if self.is_lean {
             return Limits { tick_max: LEAN_TICK, ..Limits::REAL };
         }
-        // The older release drops what is longer than a frame, and does not track busy keys.
-        let begins_older = self.begins_outdated && self.outdated_framework == OLDER_FRAMEWORK;
         Limits {
             command_bytes: COMMAND_BYTES,
-            frame_bytes: if begins_older { Limits::REAL.frame_bytes } else { 4 * COMMAND_BYTES },
+            frame_bytes: 4 * COMMAND_BYTES,
             chunk_bytes: COMMAND_BYTES,
             page_bytes: COMMAND_BYTES / 20,
-            busy_factor: if begins_older && is_outdated { u32::MAX } else { 1 },
+            busy_factor: 1,
             upkeep_rows: 2,
             upkeep_pause: Duration::from_millis(400),
             slow_read: Duration::ZERO,
@@ -269,7 +261,6 @@ impl Plan {
             first_clock_error_ms: 0,
             liar: None,
             begins_outdated: false,
-            outdated_framework: FORMER_FRAMEWORK,
             keys: 6,
             has_long_keys: false,
             has_many_regions: false,
@@ -420,11 +411,6 @@ impl Plan {
             has_eventual_family: protocol != Protocol::Pbft && random.chance(200),
             liar: (protocol == Protocol::Pbft && random.chance(500)).then(|| random.between(1, 4)),
             begins_outdated: random.chance(200),
-            outdated_framework: if seed.is_multiple_of(3) {
-                FORMER_FRAMEWORK
-            } else {
-                RELEASED_FRAMEWORK
-            },
 
             keys: random.between(6, 10) as usize,
             has_long_keys,

@@ -29,7 +29,7 @@ use crate::{
     replicated::client::Client,
     saga::Sagas,
     testing::virtual_time::{
-        faults::{CLOCK_ERROR_MAX, Cluster},
+        faults::Cluster,
         machines::{Machines, Process},
         name_list::NameList,
         network::address,
@@ -391,13 +391,7 @@ impl Service {
 
     /// Sets all clocks to the same time, as an operator would after a fault of the clocks.
     pub(super) fn level_clocks(&self) {
-        // Under PBFT, the previous release lets the time in the log stand still until the clocks have
-        // caught up with it.
-        let must_catch_up = self.plan.has_wrong_clocks()
-            && self.plan.protocol == Protocol::Pbft
-            && self.plan.begins_outdated;
-        let offset = if must_catch_up { CLOCK_ERROR_MAX as i64 } else { 0 };
-        self.nodes().into_iter().for_each(|node| self.machines.set_wall(node, offset));
+        self.nodes().into_iter().for_each(|node| self.machines.set_wall(node, 0));
     }
 
     /// Returns a node if it runs and has hosted everything.

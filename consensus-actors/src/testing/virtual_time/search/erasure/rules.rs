@@ -224,18 +224,14 @@ fn unhosted_group_is_not_overlooked() {
     });
 }
 
-// Goal: an erasure is refused while a node has an earlier framework, and during a converting update.
+// Goal: an erasure is refused during a converting update.
 #[test]
-fn updates_refuse_an_erasure() {
+fn converting_update_refuses_an_erasure() {
     play(raft(), async |service, operator| {
         service.reconfigure(2, |setup| setup.release.converts_states = true).await;
         await_service(service).await;
         let refusal = erase(operator, None, ErasureScope::default()).await.unwrap_err();
         assert!(refusal.contains("is in an update that converts"), "{refusal}");
-    });
-    play(Plan { begins_outdated: true, ..raft() }, async |_, operator| {
-        let refusal = erase(operator, None, ErasureScope::default()).await.unwrap_err();
-        assert!(refusal.contains("is too old"), "{refusal}");
     });
 }
 

@@ -62,8 +62,11 @@ impl Mistake {
 
     fn is_possible_in(self, plan: &Plan) -> bool {
         match self {
-            Self::WrongSetting => !plan.begins_outdated,
-            Self::RepeatChange | Self::SkipStart | Self::ActTwice | Self::AbandonBackup => true,
+            Self::WrongSetting
+            | Self::RepeatChange
+            | Self::SkipStart
+            | Self::ActTwice
+            | Self::AbandonBackup => true,
             // With keys, each change needs approvals, whose mistakes have runs of their own.
             Self::StopEarly
             | Self::ReplaceRunning

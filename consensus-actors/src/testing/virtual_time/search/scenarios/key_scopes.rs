@@ -131,21 +131,6 @@ fn key_follows_its_state() {
     }
 }
 
-// Goal: a scope is refused until the last member is updated.
-#[test]
-fn scope_awaits_the_update() {
-    run(Plan { begins_outdated: true, ..plan() }, async |service, _| {
-        for node in service.nodes() {
-            for form in [KeyForm::Scoped, KeyForm::Transitional] {
-                let refusal = pay(&service.await_host(1).await, 0, form).await.unwrap_err();
-                assert_eq!(refusal.code(), Code::NotYet, "{refusal}");
-            }
-            service.reconfigure(node, |setup| setup.release.is_outdated = false).await;
-        }
-        pay_patiently(&service.running(1), 0).await;
-    });
-}
-
 // Goal: a node that restarts alone tells a caller to retry, and does not blame the release.
 #[test]
 fn lone_node_asks_for_a_retry() {

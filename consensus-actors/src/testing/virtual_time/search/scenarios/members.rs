@@ -641,7 +641,7 @@ fn read_directory_during_join(pause: Duration, sync_delay: Duration) {
 #[test]
 fn node_without_versions_stores_a_refusal() {
     for begins_outdated in [false, true] {
-        let plan = Plan { begins_outdated, outdated_framework: 8, keys: 1, ..Plan::calm(1) };
+        let plan = Plan { begins_outdated, keys: 1, ..Plan::calm(1) };
         run(plan, async move |service, _| {
             let host = &service.hosts()[0];
             let families = &host.handles.families;

@@ -41,8 +41,9 @@ use super::{
     callers::{Callers, Work, audit},
     on_disk,
     operator::Operator,
-    plan::{OLDER_FRAMEWORK, Plan},
-    program::{EPAXOS_GROUP, LEDGER, Ledger},
+    plan::Plan,
+    program::EPAXOS_GROUP,
+    program::{LEDGER, Ledger},
     rest::{self, eventually},
     runner::run_script,
     service::{Service, node_id, zone_of},
@@ -260,22 +261,15 @@ fn new_node_waits_at_the_address_of_a_dead_one() {
     });
 }
 
-// Goal: under EPaxos, a node that dies during an update can be replaced, although it has an older
-// release of the framework, and the next release of the program converts the states.
+// Goal: under EPaxos, a node that dies during an update can be replaced, although it has the
+// previous release of the framework, and the next release of the program converts the states.
 #[test]
 fn epaxos_replaces_a_node_that_died_during_an_update() {
-    play(plan_of_older_release(Protocol::EPaxos, 3), replace_during_update);
+    play(outdated_plan(Protocol::EPaxos, 3), replace_during_update);
 }
 
-/// Returns a plan that begins with a release in which EPaxos and PBFT cannot change their members.
-fn plan_of_older_release(protocol: Protocol, nodes: u64) -> Plan {
-    Plan {
-        protocol,
-        begins_outdated: true,
-        outdated_framework: OLDER_FRAMEWORK,
-        work: vec![Work::Note],
-        ..Plan::calm(nodes)
-    }
+fn outdated_plan(protocol: Protocol, nodes: u64) -> Plan {
+    Plan { protocol, begins_outdated: true, work: vec![Work::Note], ..Plan::calm(nodes) }
 }
 
 /// Loses node 3, updates the others to a release that converts the states, and replaces node 3.
@@ -303,7 +297,7 @@ async fn replace_during_update(stage: &mut Stage) {
 // Goal: under PBFT, a node that dies during an update can be replaced too.
 #[test]
 fn pbft_replaces_a_node_that_died_during_an_update() {
-    play(plan_of_older_release(Protocol::Pbft, 4), replace_during_update);
+    play(outdated_plan(Protocol::Pbft, 4), replace_during_update);
 }
 
 // Goal: a cluster under PBFT outlives all its first nodes, with its decisions, although one of them

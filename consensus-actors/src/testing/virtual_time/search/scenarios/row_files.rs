@@ -1,4 +1,4 @@
-//! Files of rows that hang, belong to others, or have the former format, and peers that were away.
+//! Files of rows that hang or belong to others, and peers that were away.
 //!
 //! Nodes 1 and 2 keep the meters on disk, and node 3 in memory.
 
@@ -19,12 +19,11 @@ use crate::{
     storage::snapshots::{SnapshotFailure, SnapshotListener},
     testing::virtual_time::{
         faults::Cluster,
-        machines::DATA,
         platform::pause_current_thread,
         search::{
             divergence::{groups, send, split},
             meters::{METERS, operation},
-            on_disk::{chained_files, files_of_rows},
+            on_disk::chained_files,
             plan::Plan,
             rest::{eventually, within},
             service::{Service, node_id},
@@ -174,41 +173,6 @@ fn foreign_file_is_refused() {
         assert!(disk.content(&path).starts_with(&foreign));
 
         disk.overwrite(&path, 0, &own);
-        take_checkpoint(&service, 1).await;
-    });
-}
-
-// Goal: files keep format 1 while a node may go back, and are converted once all are updated.
-#[test]
-fn format_changes_after_the_update() {
-    run(Plan { begins_outdated: true, ..on_disk(Protocol::Raft) }, async |service, _| {
-        let is_identity_raised = || {
-            let file = service.machines.disk(1).content(format!("{DATA}/identity.json"));
-            serde_json::from_slice::<serde_json::Value>(&file).unwrap()["format"] == 7
-        };
-        visit(&service, 1).await;
-        for is_outdated in [false, true] {
-            service.reconfigure(1, |setup| setup.release.is_outdated = is_outdated).await;
-            visit(&service, 1).await;
-            take_checkpoint(&service, 1).await;
-            sleep(Duration::from_secs(40)).await;
-            assert_eq!(files_of_rows(&service, 1).len(), 1);
-            assert!(
-                chained_files(&service, 1).is_empty() && !is_identity_raised(),
-                "there is no way back"
-            );
-        }
-        for node in service.nodes() {
-            service.reconfigure(node, |setup| setup.release.is_outdated = false).await;
-            visit(&service, node).await;
-        }
-        within(Duration::from_secs(60), "the conversion", async || {
-            chained_files(&service, 1).pop().map(drop).ok_or_else(|| "it has format 1".to_owned())
-        })
-        .await;
-        assert!(is_identity_raised());
-        service.machines.crash(1, true);
-        service.restart(1);
         take_checkpoint(&service, 1).await;
     });
 }

@@ -129,22 +129,6 @@ fn outvoted_phase1_survives_the_loss_of_a_voter() {
     });
 }
 
-// Goal: a group from the previous release serves during its update, and then keeps its quorums.
-#[test]
-fn soak_updated_group_keeps_its_quorums() {
-    let Plan { protocol, quorums, .. } = flexible_plan();
-    let plan =
-        Plan { protocol, quorums, has_name_list: true, begins_outdated: true, ..Plan::calm(3) };
-    run(plan, async |service, _| {
-        for node in 1..=3 {
-            service.reconfigure(node, |setup| setup.release.is_outdated = false).await;
-            check_recovery(&service).await;
-        }
-        let leader = service.await_leader(NAMES).await;
-        split(&service, &service.others(leader), WrongSetting::Quorums(None)).await;
-    });
-}
-
 // Goal: voters that restart with a shorter election timeout do not break their leader's lease.
 #[test]
 fn shorter_election_timeout_breaks_no_lease() {

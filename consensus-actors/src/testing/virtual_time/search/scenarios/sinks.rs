@@ -18,7 +18,7 @@ use crate::{
         model::Key,
         new_cluster,
         operator::{self, Operator, split_at},
-        payments::{Report, fill_outbox, pay},
+        payments::{Report, fill_outbox},
         plan::Plan,
         rest::{await_service, check_doctor, eventually, read_statements, within},
         service::{Service, node_id},
@@ -84,29 +84,6 @@ fn doctor_names_the_cycle_of_a_sink() {
         lock(&service.outside).provider.is_down = false;
         await_finding("a cycle: the full outbox of left.1-of-1 waits for the sink \"invoice\"")
             .await;
-    });
-}
-
-// Goal: until all nodes are updated, callbacks work as before, and a sink that replies is not called.
-// The update then also ends a deadlock from before.
-#[test]
-fn sinks_work_across_an_update() {
-    run(Plan { begins_outdated: true, ..plan(2) }, async |service, _| {
-        let families = service.running(1).handles.families;
-        pay(&service, &families, LEFT, Report::Command).await.expect("the cluster serves");
-        await_books(&service).await;
-
-        fill(&service, LEFT, Report::Reply).await;
-        lock(&service.outside).provider.is_down = false;
-        service.reconfigure(1, |setup| setup.release.is_outdated = false).await;
-        await_service(&service).await;
-        sleep(Duration::from_secs(1)).await;
-        assert_eq!(lock(&service.outside).provider.charges, 1, "a charge cannot be booked");
-
-        fill(&service, RIGHT, Report::Command).await;
-        service.reconfigure(2, |setup| setup.release.is_outdated = false).await;
-        await_service(&service).await;
-        await_books(&service).await;
     });
 }
 

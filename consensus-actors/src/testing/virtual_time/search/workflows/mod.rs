@@ -48,9 +48,6 @@ const MOVES: [Move; 10] = [
     Move::QuietRounds,
 ];
 
-/// The last release before the present rules of runs.
-const FRAMEWORK_OF_FORMER_RULES: u32 = 8;
-
 /// What a caller has asked of a run.
 #[derive(Default)]
 struct Order {
@@ -76,7 +73,6 @@ pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
         faults: FAULTS.into_iter().filter(|_| random.chance(300)).collect(),
         actions: vec![Action::Merge, Action::Move, Action::Backup, Action::Restart, Action::Update],
         begins_outdated: random.chance(250),
-        outdated_framework: FRAMEWORK_OF_FORMER_RULES,
         ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
         ..calm_plan(random.between(3, 4))
     }
