@@ -12,6 +12,7 @@ use tokio::{
 
 use super::{
     desks::Desks,
+    erasure,
     lookups::{find_transaction, look_up},
     model::{Effect, Key},
     name_calls::NameCaller,
@@ -20,7 +21,7 @@ use super::{
     program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
     reads::{read_at_any_level, write_and_read_everywhere},
     service::{Host, Service},
-    sessions, tours, trip_orders,
+    sessions, tours, trip_orders, workflows,
 };
 use crate::{
     base::sync::lock,
@@ -116,8 +117,8 @@ impl Work {
 pub(super) struct Callers {
     must_stop: Rc<Cell<bool>>,
     tasks: Vec<JoinHandle<()>>,
-    /// No caller waits for these, since a saga must go on without its caller.
-    trip_tasks: Vec<JoinHandle<()>>,
+    /// These are aborted, since sagas, runs and erasures must cope with a caller that goes away.
+    endless_tasks: Vec<JoinHandle<()>>,
 }
 
 impl Callers {
@@ -153,21 +154,34 @@ impl Callers {
                 tasks.push(spawn(new_caller().call_names_from(machine)));
             }
         }
-        let mut trip_tasks = Vec::new();
+        let mut endless_tasks = Vec::new();
         if plan.has_trips {
             let transfer_within = plan.election_timeout() * 12;
-            trip_tasks = trip_orders::start(service, caller_count, transfer_within, &mut random);
+            endless_tasks = trip_orders::start(service, caller_count, transfer_within, &mut random);
             for _ in 0..TOUR_CALLERS {
-                trip_tasks.push(spawn(tours::keep_ordering(Rc::clone(service), random.fork())));
+                endless_tasks.push(spawn(tours::keep_ordering(Rc::clone(service), random.fork())));
             }
         }
-        Self { must_stop, tasks, trip_tasks }
+        if plan.has_workflows {
+            endless_tasks.extend(workflows::start_callers(service, &mut random));
+        }
+        if plan.has_people {
+            endless_tasks.extend(erasure::start_callers(service, &mut random));
+        }
+        Self { must_stop, tasks, endless_tasks }
+    }
+
+    /// Lets callers work for as long as `phase` lasts.
+    pub(super) async fn during(service: &Rc<Service>, random: Random, phase: impl Future) {
+        let callers = Self::start(service, random);
+        phase.await;
+        callers.stop().await;
     }
 
     /// Waits for the calls under way.
     pub(super) async fn stop(self) {
         self.must_stop.set(true);
-        self.trip_tasks.iter().for_each(JoinHandle::abort);
+        self.endless_tasks.iter().for_each(JoinHandle::abort);
         for task in self.tasks {
             task.await.expect("a caller comes to an end");
         }

@@ -1,6 +1,10 @@
-//! How often each fault and action must happen to count as tested.
+//! How often each fault and action must happen to count as tested, and which features must meet.
 
-use crate::testing::virtual_time::tally::Tally;
+use super::{
+    features::{Pairs, pairs_in, possible_pairs},
+    plan::Plan,
+};
+use crate::testing::virtual_time::{random::Random, tally::Tally};
 
 /// The counts are for so many seeds. A run with fewer is not checked.
 const SEEDS: u64 = 1_000;
@@ -44,6 +48,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("divergence repaired", 8),
     ("careless release deployed", 25),
     ("drain", 70),
+    ("erasure", 100),
     ("eventual command", 300),
     ("eventual session", 200),
     ("file of rows damaged", 100),
@@ -86,6 +91,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("pause", 200),
     ("Paxos Commit", 1_000),
     ("payment", 1_000),
+    ("point checked", 200),
     ("power loss", 200),
     ("power loss of a relay", 5),
     ("power lost after a sync", 150),
@@ -152,14 +158,49 @@ const ENOUGH: &[(&str, u64)] = &[
     ("wrong setting", 50),
 ];
 
-/// Returns the events that were too rare in a run of so many seeds.
-pub(super) fn too_rare(tally: &Tally, seeds: u64) -> Vec<String> {
-    let mut rare = Vec::new();
-    for (event, least) in ENOUGH.iter().filter(|_| seeds >= SEEDS) {
-        let least = least * seeds / SEEDS;
-        if tally.of(event) < least {
-            rare.push(format!("{event}: {} times, and not {least}", tally.of(event)));
-        }
+/// What some runs have been through together.
+#[derive(Default)]
+pub(super) struct Coverage {
+    pub(super) tally: Tally,
+    pairs: Pairs,
+    seeds: u64,
+}
+
+impl Coverage {
+    pub(super) fn add_run(&mut self, plan: &Plan, tally: &Tally) {
+        self.tally.merge(tally);
+        self.pairs.extend(pairs_in(plan));
+        self.seeds += 1;
     }
-    rare
+
+    /// Returns the events that were too rare, and the pairs of features that have never met.
+    pub(super) fn gaps(&self) -> Vec<String> {
+        if self.seeds < SEEDS {
+            return Vec::new();
+        }
+        let mut gaps = self.missing_pairs();
+        for (event, least) in ENOUGH {
+            let least = least * self.seeds / SEEDS;
+            if self.tally.of(event) < least {
+                gaps.push(format!("{event}: {} times, and not {least}", self.tally.of(event)));
+            }
+        }
+        gaps
+    }
+
+    fn missing_pairs(&self) -> Vec<String> {
+        possible_pairs().difference(&self.pairs).map(|pair| format!("{pair:?}: never")).collect()
+    }
+}
+
+// Goal: a run of many seeds combines any two features, unless the framework refuses that.
+// Method: only the plans are drawn.
+#[test]
+fn plans_have_all_pairs_of_features() {
+    let mut coverage = Coverage::default();
+    assert_eq!(coverage.missing_pairs().len(), possible_pairs().len());
+    for seed in 0..SEEDS {
+        coverage.add_run(&Plan::new(seed, &mut Random::new(seed)), &Tally::default());
+    }
+    assert_eq!(coverage.missing_pairs(), [""; 0]);
 }

@@ -1,4 +1,4 @@
-//! The run in which an update makes replicas diverge (`meters.rs`), and the operator repairs them
+//! The phase in which an update makes replicas diverge (`meters.rs`), and the operator repairs them
 //! while callers work. The operator abandons some repairs, and faults interrupt others.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    meters::{METERS, Meter, operation},
+    meters::{self, METERS, Meter, operation},
+    operator::Operator,
     plan::COMMAND_BYTES,
     rest::{await_service, eventually, within},
     service::{Host, Service, node_id},
@@ -37,7 +38,7 @@ const BUSY_METER: usize = 1;
 /// Much less than `digest_every`.
 const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 
-const STORM: Duration = Duration::from_secs(90);
+const STORM: Duration = Duration::from_secs(12);
 
 fn key_of(meter: usize) -> String {
     format!("{}{meter}", "k".repeat(100))
@@ -47,10 +48,15 @@ fn key_of(meter: usize) -> String {
 type Meters = BTreeMap<String, Meter>;
 
 pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
+    tracing::info!(target: "phase", "an update makes replicas diverge");
+    let mut operator = Operator::new(service, random.fork());
+    // A split, a merge or a move would give all replicas the leader's states.
+    operator.pause_any_driver(true).await;
     let updated_early = random.between(1, service.plan.nodes - 1);
     update(service, updated_early).await;
     let source = random.pick(&service.nodes());
     check_repair(service, source, random).await;
+    operator.pause_any_driver(false).await;
     service.machines.count("divergence repaired");
 }
 
@@ -63,7 +69,7 @@ pub(super) async fn update(service: &Rc<Service>, updated_early: u64) {
         let open = operation(Some(&key_of(meter)), "open", &[("padding_bytes", padding_bytes)]);
         send(&host, METERS, open).await.expect("the cluster serves");
     }
-    if service.plan.sharding != Sharding::Fixed {
+    if meters::sharding(&service.plan) != Sharding::Fixed {
         split(&host).await;
     }
     for node in service.nodes() {
@@ -78,7 +84,7 @@ pub(super) async fn update(service: &Rc<Service>, updated_early: u64) {
             })
             .await;
         }
-        service.reconfigure(node, |setup| setup.release.converts_states = true).await;
+        service.reconfigure(node, |setup| setup.release.converts_meters = true).await;
         let host = service.await_host(node).await;
         if node == updated_early {
             for meter in (1..METER_COUNT).step_by(2) {
@@ -126,7 +132,7 @@ pub(super) async fn check_repair(service: &Rc<Service>, source: u64, random: &mu
     listed.sort();
     assert_eq!(listed, [1, 3, 5, 7].map(key_of), "the billed meters differ, and no others");
 
-    let has_faults = !service.plan.faults.is_empty();
+    let has_faults = !service.plan.faults.is_empty() && random.chance(600);
     if has_faults {
         repair_amid_faults(service, source, random).await;
     }
@@ -159,10 +165,10 @@ async fn repair_amid_faults(service: &Rc<Service>, source: u64, random: &mut Ran
     let mut storm = Storm::new(service, random.fork());
     let storm = spawn(async move { storm.rage(STORM).await });
     while !storm.is_finished() {
-        sleep(Duration::from_millis(random.between(100, 10_000))).await;
+        sleep(Duration::from_millis(random.between(20, 2_000))).await;
         let Some(host) = service.any_host(random) else { continue };
         // A repair that the operator does not wait for goes on, beside the next one.
-        let patience = Duration::from_millis(random.pick(&[10, 100, 20_000]));
+        let patience = Duration::from_millis(random.pick(&[10, 100, 4_000]));
         let result = timeout(patience, repair(&host, METERS, source)).await;
         tracing::info!(target: "operator", "repairs on node {}: {result:?}", host.id);
         if result.is_err() && random.chance(500) {
@@ -192,7 +198,6 @@ impl Visitors {
     }
 
     async fn visit(self: Rc<Self>, service: Rc<Service>, mut random: Random) {
-        let pause_ms_max = if service.plan.faults.is_empty() { 100 } else { 1_000 };
         while !self.is_stopped.get() {
             if let Some(host) = service.any_host(&mut random) {
                 self.attempted.update(|count| count + 1);
@@ -201,7 +206,7 @@ impl Visitors {
                     self.acknowledged.update(|count| count + 1);
                 }
             }
-            sleep(Duration::from_millis(random.between(1, pause_ms_max))).await;
+            sleep(Duration::from_millis(random.between(1, 100))).await;
         }
     }
 

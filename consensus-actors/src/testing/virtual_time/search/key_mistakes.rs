@@ -1,8 +1,8 @@
-//! Runs in which the owners of the nodes make mistakes with their keys.
+//! The phase in which the owners of the nodes make mistakes with their keys.
 //!
 //! Each mistake must be refused or harmless, and the way out that the manual names must lead to four
-//! nodes that serve. A mistake often uses up the one fault that four nodes tolerate. So these runs
-//! have no storm, but their owners approve in any order, and some by a restart.
+//! nodes that serve. A mistake often uses up the one fault that four nodes tolerate. So this phase
+//! has no storm, but its owners approve in any order, and some by a restart.
 
 use std::{rc::Rc, time::Duration};
 
@@ -11,11 +11,9 @@ use consensus_core::client::Admin;
 use tokio::time::sleep;
 
 use super::{
-    callers::Callers,
     operator::Operator,
-    plan::Plan,
     program::{EPAXOS_GROUP, LEDGER},
-    rest::{self, await_service, within},
+    rest::{await_service, within},
     service::{Service, node_id},
 };
 use crate::{
@@ -36,7 +34,7 @@ use crate::{
 const STEP_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// The number of mistakes in a run.
-const MISTAKE_COUNT: usize = 4;
+const MISTAKE_COUNT: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyMistake {
@@ -70,28 +68,15 @@ impl KeyMistake {
         Self::KeyWithheld,
         Self::RotationDuringDeployment,
     ];
-}
 
-/// Chooses the plan of a run. Some clusters have keys although no group uses PBFT.
-pub(super) fn choose_plan(random: &mut Random) -> Plan {
-    let protocol = if random.chance(750) { Protocol::Pbft } else { Protocol::Raft };
-    let mut key_mistakes = KeyMistake::UNDER_ANY_PROTOCOL.to_vec();
-    if protocol == Protocol::Pbft {
-        key_mistakes.extend(KeyMistake::ONLY_UNDER_PBFT);
-    }
-    random.shuffle(&mut key_mistakes);
-    key_mistakes.truncate(MISTAKE_COUNT);
-    Plan { protocol, key_mistakes, ..Plan::calm(4) }
-}
-
-/// Makes the mistakes of the plan while callers work, and then the checks with which each run ends.
-pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
-    let callers = Callers::start(service, random.fork());
-    make_mistakes(service, random).await;
-    callers.stop().await;
-    rest::check(service, random).await;
-    if service.plan.protocol == Protocol::Pbft {
-        recover_with_wrong_keys(service);
+    pub(super) fn choose(protocol: Protocol, random: &mut Random) -> Vec<Self> {
+        let mut mistakes = Self::UNDER_ANY_PROTOCOL.to_vec();
+        if protocol == Protocol::Pbft {
+            mistakes.extend(Self::ONLY_UNDER_PBFT);
+        }
+        random.shuffle(&mut mistakes);
+        mistakes.truncate(MISTAKE_COUNT);
+        mistakes
     }
 }
 

@@ -9,7 +9,10 @@ use bytes::Bytes;
 use consensus_actors::{Result, Storage, effects::Sink, prelude::*};
 
 use super::{plan::Plan, program::Release};
-use crate::{config::protocols::Protocol, testing::virtual_time::platform::current_node};
+use crate::{
+    config::{protocols::Protocol, sharding::Sharding},
+    testing::virtual_time::platform::current_node,
+};
 
 /// The family of meters.
 pub(super) const METERS: &str = "meters";
@@ -141,13 +144,18 @@ impl Drifter {
     }
 }
 
+/// The search repairs all states from one node, so each node needs a replica of each region.
+pub(super) fn sharding(plan: &Plan) -> Sharding {
+    if plan.is_lean || plan.nodes == 3 { plan.sharding } else { Sharding::Fixed }
+}
+
 pub(super) async fn host(node: &Node, plan: &Plan, release: Release) -> Result {
     let storage = if release.is_on_disk { Storage::Disk } else { Storage::Memory };
-    if release.converts_states {
-        let meters = node.family::<Meter>(METERS).groups(1).sharding(plan.sharding);
+    if release.converts_meters {
+        let meters = node.family::<Meter>(METERS).groups(1).sharding(sharding(plan));
         meters.each(move |group| group.storage(storage)).await?;
     } else {
-        let meters = node.family::<OldMeter>(METERS).groups(1).sharding(plan.sharding);
+        let meters = node.family::<OldMeter>(METERS).groups(1).sharding(sharding(plan));
         meters.each(move |group| group.storage(storage)).await?;
     }
     // PBFT has no messages.

@@ -1,29 +1,29 @@
 //! The random search over whole nodes.
 //!
-//! A seed chooses a cluster, the work of its callers, its faults and the actions of its operator
-//! (`plan.rs`). The nodes start as real ones do, and run the program in `program.rs`. A run has
-//! these phases:
+//! A seed chooses a cluster, its features, the work of its callers, its faults and the actions of
+//! its operator (`plan.rs`). The nodes start as real ones do, and run the program in `program.rs`.
+//! A run has these phases, as far as its plan has their features:
 //!
-//! 1. Faults come and go while the callers and the operator work. Each answer is checked against
+//! 1. An update makes replicas diverge, and they are repaired (`divergence.rs`). The owners of the
+//!    nodes make mistakes with their keys (`key_mistakes.rs`).
+//! 2. Faults come and go while the callers and the operator work. Each answer is checked against
 //!    the earlier ones (`model.rs`).
-//! 2. The faults freeze, and everything that has a majority must still be served (`progress.rs`).
+//! 3. The faults freeze, and everything that has a majority must still be served (`progress.rs`).
 //!    In some runs, the frozen faults are those of a node that has missed a change (`absence.rs`).
-//! 3. Some runs found a new cluster from a backup or from some disks (`new_cluster.rs`), and repeat
-//!    the first two phases there. The old cluster may end at an awkward moment (`last_moments.rs`).
-//! 4. The faults end. Families on disk are then damaged or converted (`on_disk.rs`).
-//! 5. All work must be finished, and must have taken effect once (`rest.rs`). So must the
+//! 4. A new cluster is founded from a backup, an archive or some disks (`new_cluster.rs`), and
+//!    repeats the last two phases. The old one may end at an awkward moment (`last_moments.rs`).
+//! 5. The faults end. Families on disk are then damaged or converted (`on_disk.rs`), and the
+//!    operator deploys a careless release (`careless/`).
+//! 6. All work must be finished, and must have taken effect once (`rest.rs`). So must the
 //!    transactions of a node that crashes while its clock is ahead (`aftermath.rs`).
-//! 6. Callers make requests that the cluster must refuse (`refusals.rs`).
-//! 7. The faults that have ended must have no effect any more (`aftermath.rs`).
+//! 7. Callers make requests that the cluster must refuse (`refusals.rs`).
+//! 8. The faults that have ended must have no effect any more (`aftermath.rs`).
 //!
-//! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
-//! In a few others, an update makes the replicas diverge, and they are repaired (`divergence.rs`).
-//! In a few others, the operator deploys a careless release (`careless/`).
-//! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
-//! In a few others, callers overload the cluster, and its services hang (`overload/`).
-//! In a few others, the callers run workflows (`workflows/`).
-//! In a few others, the operator erases deleted values (`erasure/`).
-//! In a few others, archivers follow the cluster, and their points are restored (`archives/`).
+//! Workflows (`workflows/`) and erasures (`erasure/`) go on whenever the callers work. Archivers
+//! follow the first cluster until its frozen faults have been checked (`archives/`).
+//!
+//! A few seeds choose a lean cluster instead. Its faults last much longer (`long_run.rs`), or
+//! callers overload it while its services hang (`overload/`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
@@ -37,6 +37,7 @@ mod desks;
 mod divergence;
 mod erasure;
 mod exports;
+mod features;
 mod key_mistakes;
 mod known_bugs;
 mod last_moments;
@@ -78,6 +79,7 @@ mod workflows;
 use std::{rc::Rc, time::Duration};
 
 use self::{
+    archives::Archivers,
     callers::Callers,
     operator::Operator,
     plan::{Ending, Finale},
@@ -94,63 +96,95 @@ const SECOND_STORM: Duration = Duration::from_secs(6);
 
 /// Runs all phases on a new cluster. Panics if a check fails.
 async fn run(mut service: Rc<Service>, mut random: Random) {
-    if let Some(change) = service.plan.next_release {
-        return careless::play(&service, change, &mut random).await;
+    let random = &mut random;
+    let plan = Rc::clone(&service.plan);
+    if plan.bottlenecks.is_some() {
+        return overload::play(&service, random).await;
     }
-    if service.plan.has_meters {
-        return divergence::play(&service, &mut random).await;
-    }
-    if service.plan.bottlenecks.is_some() {
-        return overload::play(&service, &mut random).await;
-    }
-    if service.plan.has_workflows {
-        return workflows::play(&service, &mut random).await;
-    }
-    if service.plan.has_people {
-        return erasure::play(service, &mut random).await;
-    }
-    if service.plan.has_archive {
-        return archives::play(&service, &mut random).await;
-    }
-    if service.plan.is_lean {
-        return long_run::play(&service, &mut random).await;
+    if plan.is_lean {
+        return long_run::play(&service, random).await;
     }
     callers::prepare_keys(&service, random.fork()).await;
-    if !service.plan.key_mistakes.is_empty() {
-        return key_mistakes::play(&service, &mut random).await;
+    erasure::register_resident(&service).await;
+    let archivers = plan.has_archive.then(|| Archivers::start(&service, random));
+    if plan.has_meters {
+        Callers::during(&service, random.fork(), divergence::play(&service, random)).await;
     }
-    let mut operator = storm(&service, FIRST_STORM, &mut random).await;
+    if !plan.key_mistakes.is_empty() {
+        Callers::during(&service, random.fork(), key_mistakes::make_mistakes(&service, random))
+            .await;
+    }
+    let mut operator = storm(&service, FIRST_STORM, random).await;
 
-    let successor = match service.plan.ending {
-        Ending::None => None,
-        Ending::Restore => {
-            let backup = last_moments::choose_backup(&mut operator, &mut random).await;
-            aftermath::write_after_backup(&service).await;
-            Some(new_cluster::restore(&service, backup))
-        }
-        Ending::Recover => {
-            let joiner = last_moments::lose_cluster(&mut operator, &mut random).await;
-            Some(new_cluster::recover(&service, joiner, &mut random))
-        }
-    };
-    if let Some(successor) = successor {
+    if let Some(successor) = end_first_cluster(&mut operator, archivers, random).await {
         service = successor;
-        service.level_clocks();
-        rest::await_service(&service).await;
-        operator::resume(&service, &mut random).await;
-        operator = storm(&service, SECOND_STORM, &mut random).await;
+        if plan.has_workflows {
+            workflows::take_over(&service, random).await;
+        } else {
+            new_cluster::resume(&service, random).await;
+        }
+        erasure::register_resident(&service).await;
+        operator = storm(&service, SECOND_STORM, random).await;
     }
 
     tracing::info!(target: "phase", "all faults end");
     end_all_faults(&service);
     operator.finish().await;
-    if service.plan.storage_memory.is_some() {
-        on_disk::play(&service, &mut random).await;
+    if plan.storage_memory.is_some() {
+        on_disk::play(&service, random).await;
     }
-    rest::check(&service, &mut random).await;
-    aftermath::check_abandoned_transactions(&service, &mut random).await;
-    refusals::check(&service, &mut random).await;
-    aftermath::check(&service, &mut random).await;
+    if let Some(change) = plan.next_release {
+        operator.return_to_normal().await;
+        Callers::during(&service, random.fork(), careless::play(&service, change, random)).await;
+    }
+    check_without_faults(&service, random).await;
+}
+
+/// Checks the archive. Returns the cluster that follows the first one, if the plan has one.
+async fn end_first_cluster(
+    operator: &mut Operator,
+    archivers: Option<Archivers>,
+    random: &mut Random,
+) -> Option<Rc<Service>> {
+    let service = Rc::clone(&operator.service);
+    let ending = service.plan.ending;
+    if ending != Ending::None && service.plan.has_workflows && service.plan.begins_outdated {
+        workflows::finish_update(operator).await;
+    }
+    if let Some(archivers) = archivers {
+        let station = archivers.finish(operator, random).await;
+        if ending == Ending::Restore {
+            return Some(archives::restore(&station, random));
+        }
+    }
+    match ending {
+        Ending::None => None,
+        Ending::Restore => {
+            let backup = last_moments::choose_backup(operator, random).await;
+            aftermath::write_after_backup(&service).await;
+            Some(new_cluster::restore(&service, backup))
+        }
+        Ending::Recover => {
+            let joiner = last_moments::lose_cluster(operator, random).await;
+            Some(new_cluster::recover(&service, joiner, random))
+        }
+    }
+}
+
+async fn check_without_faults(service: &Rc<Service>, random: &mut Random) {
+    service.level_clocks();
+    rest::await_service(service).await;
+    workflows::check(service).await;
+    if service.plan.has_people {
+        erasure::check(service, random).await;
+    }
+    rest::check(service, random).await;
+    aftermath::check_abandoned_transactions(service, random).await;
+    refusals::check(service, random).await;
+    aftermath::check(service, random).await;
+    if service.plan.protocol == Protocol::Pbft && !service.plan.key_mistakes.is_empty() {
+        key_mistakes::recover_with_wrong_keys(service);
+    }
 }
 
 /// Lets faults come and go, freezes them, and checks the progress under those that remain.

@@ -15,10 +15,12 @@ use tokio::time::Instant;
 
 use super::{
     desks::Desks,
+    erasure::Register,
     program::{ARRIVED, FAMILIES, FIRED, NAMES, Outside, Receipt},
     serial_order::{Lists, SerialOrder},
     tours::TourOrders,
     trip_orders::Order,
+    workflows::RunOrders,
 };
 use crate::testing::virtual_time::name_list::digest;
 
@@ -104,6 +106,9 @@ pub(super) struct Model {
     /// The trips and the tours of the present cluster.
     pub(super) orders: Vec<Order>,
     pub(super) tours: TourOrders,
+    /// The runs of the workflow whose end has not been checked yet, also from an earlier cluster.
+    pub(super) runs: RunOrders,
+    pub(super) people: Register,
     decisions: BTreeMap<String, u64>,
     /// The sagas of the present cluster whose start was acknowledged.
     pub(super) errands: BTreeSet<u64>,
@@ -264,6 +269,7 @@ impl Model {
         self.digests.retain(|length, _| *length <= name_count);
         self.orders.clear();
         self.tours.clear();
+        self.people.begin_new_cluster();
         self.errands.clear();
         self.bookings.clear();
         self.visits_acknowledged = 0;

@@ -6,9 +6,10 @@ use super::{
     absence::Missed,
     last_moments::Joiner,
     model::Lengths,
-    operator::Backup,
+    operator::{self, Backup},
     plan::{Finale, Plan},
     program::FAMILIES,
+    rest::await_service,
     service::{Service, node_id},
 };
 use crate::{
@@ -70,9 +71,7 @@ pub(super) fn recover(
     let mut lost_disks = usize::from(!had_all_disks);
     for node in nodes {
         let data = old.machines.surroundings(node).path(DATA);
-        let keys = |_| {
-            Ok((old.plan.protocol == Protocol::Pbft).then(|| old.owners.borrow().public_keys()))
-        };
+        let keys = |_| Ok(old.has_keys().then(|| old.owners.borrow().public_keys()));
         match Survivor::open(&data, keys) {
             Ok(survivor) if survivors.len() < wanted => survivors.push(survivor),
             Ok(_) => lost_disks += 1,
@@ -203,4 +202,11 @@ pub(super) fn start_successor(
     let source = old.machines.disk(client_machine(WORKSTATION));
     source.apply_crash(true);
     old.found_successor(plan, sharding, |founder| old.machines.disk(founder).copy_from(&source))
+}
+
+/// Waits until a new cluster serves, and lets its background work go on.
+pub(super) async fn resume(service: &Rc<Service>, random: &mut Random) {
+    service.level_clocks();
+    await_service(service).await;
+    operator::resume(service, random).await;
 }

@@ -21,8 +21,7 @@ use super::{
 };
 use crate::{
     answers::{Change, RegionRow},
-    config::{protocols::Protocol, sharding::Sharding},
-    node,
+    config::sharding::Sharding,
     node::{
         Shared,
         data_directory::seed::format::{Part, Reader, Writer},
@@ -75,7 +74,7 @@ pub(super) enum Action {
     DropFamily,
     /// The nodes are restarted in turn with the current release.
     Update,
-    /// A node is restarted in order. Only plans with workflows have this.
+    /// A node is restarted in order.
     Restart,
     Backup,
     /// The operator looks at the cluster as the console does, and has a snapshot taken.
@@ -87,7 +86,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Add,
         Self::Remove,
         Self::Replace,
@@ -99,6 +98,7 @@ impl Action {
         Self::Convert,
         Self::DropFamily,
         Self::Update,
+        Self::Restart,
         Self::Backup,
         Self::Inspect,
     ];
@@ -124,7 +124,7 @@ pub(super) struct Operator {
     pub(super) past_changes: Vec<MembershipRequest>,
     /// The nodes that were added as learners or witnesses.
     pub(super) non_voters: Vec<u64>,
-    backup: Option<Backup>,
+    pub(super) backup: Option<Backup>,
 }
 
 impl Operator {
@@ -296,12 +296,15 @@ impl Operator {
         let setup = self.setup_like(node);
         self.change = Some(match action {
             Action::Add if self.has_room_for_node() => {
+                // In a cluster with keys, each node votes in all groups.
+                let has_learners = protocol.has(Capability::Learners) && !service.has_keys();
                 let has_witnesses = protocol.has(Capability::Witnesses)
+                    && !service.has_keys()
                     && !self.is_sharded()
                     && !service.plan.actions.contains(&Action::Convert);
                 let role = match self.random.between(0, 5) {
                     3.. if has_witnesses && self.non_voters.is_empty() => MemberRole::Witness,
-                    1 | 2 if protocol.has(Capability::Learners) => MemberRole::Learner,
+                    1 | 2 if has_learners => MemberRole::Learner,
                     _ => MemberRole::Voter,
                 };
                 self.start_joining(setup, role)
@@ -479,6 +482,15 @@ impl Operator {
         self.request(format!("regions pause: {is_on}"), request).await
     }
 
+    /// Pauses or resumes the driver, if there are regions. The cluster has no faults.
+    pub(super) async fn pause_any_driver(&mut self, is_on: bool) {
+        if self.is_sharded() {
+            let request =
+                async || self.pause_driver(is_on).await.map_err(|error| error.to_string());
+            eventually("a pause or its end", request).await;
+        }
+    }
+
     async fn change_region(&mut self, action: Action, to: u64) {
         let Some(host) = self.service.any_host(&mut self.random) else { return };
         let mut regions = describe_regions(&host.shared(), None).regions;
@@ -522,8 +534,8 @@ impl Operator {
     }
 
     async fn convert_next_node(&mut self) {
-        let can_shard = self.service.plan.protocol.has(Capability::Sharding)
-            && self.service.plan.protocol != Protocol::Pbft;
+        let can_shard =
+            self.service.plan.protocol.has(Capability::Sharding) && !self.service.has_keys();
         let next = self.first_node_with(|setup| setup.sharding == Sharding::Fixed);
         if let Some(node) = next.filter(|_| can_shard && self.change.is_none()) {
             tracing::info!(target: "operator", "restarts node {node} with sharding");

@@ -1,5 +1,4 @@
-//! What a seed chooses. Each feature is on in only some runs, because a run with everything at once
-//! seldom gets far in any one direction.
+//! What a seed chooses: the cluster, its features (`features.rs`), its work and its faults.
 
 use std::time::Duration;
 
@@ -8,11 +7,12 @@ use consensus_core::Capability;
 use super::{
     absence::{GROWTH_BYTES, Missed},
     callers::Work,
-    careless::{self, program::Change},
-    key_mistakes::{self, KeyMistake},
+    careless::program::Change,
+    features,
+    key_mistakes::KeyMistake,
     mistakes::Mistake,
     operator::Action,
-    overload::{self, Bottlenecks},
+    overload::Bottlenecks,
     storm::FAULTS,
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The seeds take these protocols in turn.
-const PROTOCOLS: [Protocol; 8] = [
+pub(super) const PROTOCOLS: [Protocol; 8] = [
     Protocol::Raft,
     Protocol::MultiPaxos,
     Protocol::Zab,
@@ -62,7 +62,15 @@ pub(super) enum Finale {
 }
 
 impl Finale {
-    fn choose(protocol: Protocol, is_sharded: bool, nodes: u64, random: &mut Random) -> Self {
+    fn choose(plan: &Plan, random: &mut Random) -> Self {
+        let Plan { protocol, nodes, .. } = *plan;
+        let is_sharded = plan.sharding != Sharding::Fixed;
+        if plan.has_eventual_family
+            && !is_sharded
+            && plan.mistakes.contains(&Mistake::ReplaceRunning)
+        {
+            return Self::Absence(Missed::Replacement);
+        }
         let mut finales = vec![Self::Frozen; 6];
         finales.extend([Self::RollingRestarts, Self::Absence(Missed::Growth)]);
         if is_sharded && nodes > 3 {
@@ -72,10 +80,19 @@ impl Finale {
         if nodes == 3 {
             finales.push(Self::Absence(Missed::NewVoters));
         }
-        if nodes < 5 && protocol.has(Capability::Learners) {
+        if nodes < 5 && protocol.has(Capability::Learners) && !plan.has_keys() {
             finales.push(Self::Absence(Missed::Learner));
         }
-        random.pick(&finales)
+        let finale = random.pick(&finales);
+        // Among random faults, these two are seldom left in force with a quorum beside them.
+        let aimed_faults =
+            [(Fault::FullDisk, Missed::FullLeader), (Fault::OneLink, Missed::CutLink)];
+        for (fault, missed) in aimed_faults {
+            if finale == Self::Frozen && plan.faults.contains(&fault) && random.chance(250) {
+                return Self::Absence(missed);
+            }
+        }
+        finale
     }
 }
 
@@ -90,8 +107,8 @@ pub(super) enum Ending {
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) cluster: &'static str,
-    /// Whether the nodes host at most the list of names and the trips, with slow timing and with the
-    /// real limits. Such a cluster can run for many minutes.
+    /// Whether the nodes host no accounts, and have slow timing and the real limits.
+    /// Such a cluster can run for many minutes.
     pub(super) is_lean: bool,
     pub(super) protocol: Protocol,
     pub(super) decisions: DecisionProtocol,
@@ -115,9 +132,9 @@ pub(super) struct Plan {
     /// Whether the nodes host the families whose values are erased.
     pub(super) has_people: bool,
     pub(super) has_archive: bool,
-    /// Whether a lean cluster hosts the program whose replicas diverge.
+    /// Whether the nodes host the program whose replicas diverge.
     pub(super) has_meters: bool,
-    /// If set, a lean cluster hosts purses, and is updated to a release with this change.
+    /// If set, the nodes host purses, and are updated to a release with this change.
     pub(super) next_release: Option<Change>,
     /// If set, a lean cluster has the real timing, and hosts the program for overload.
     pub(super) bottlenecks: Option<Bottlenecks>,
@@ -149,7 +166,7 @@ pub(super) struct Plan {
     pub(super) faults: Vec<Fault>,
     pub(super) actions: Vec<Action>,
     pub(super) mistakes: Vec<Mistake>,
-    /// If there are any, the nodes have keys under any protocol, and the run consists of these.
+    /// If there are any, the nodes have keys under any protocol.
     pub(super) key_mistakes: Vec<KeyMistake>,
     pub(super) finale: Finale,
     pub(super) ending: Ending,
@@ -198,6 +215,10 @@ impl Plan {
         } else {
             Duration::from_secs(1)
         }
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        self.protocol == Protocol::Pbft || !self.key_mistakes.is_empty()
     }
 
     /// Returns whether clocks may be wrong.
@@ -287,88 +308,35 @@ impl Plan {
         Self { is_lean: true, has_name_list: true, keys: 0, work: Vec::new(), ..Self::calm(nodes) }
     }
 
-    pub(super) fn new(seed: u64, random: &mut Random) -> Self {
-        let protocol = PROTOCOLS[(seed % PROTOCOLS.len() as u64) as usize];
-        let can_lease = matches!(protocol, Protocol::Raft | Protocol::MultiPaxos);
-        let turn = seed / PROTOCOLS.len() as u64;
-        if protocol == Protocol::Pbft && turn % 8 == 7 {
-            return key_mistakes::choose_plan(random);
-        }
-        if turn % 32 == 22 && protocol != Protocol::Pbft {
-            return Self::of_divergence(protocol, random);
-        }
-        if matches!(turn % 32, 6 | 19) && !protocol.is_byzantine() {
-            return careless::choose_plan(protocol, random);
-        }
-        if turn % 32 == 26 && !protocol.is_byzantine() {
-            return overload::choose_plan(protocol, random);
-        }
-        if turn % 16 == 12 && !protocol.is_byzantine() {
-            return super::workflows::choose_plan(protocol, random);
-        }
-        if turn % 16 == 14 {
-            return super::erasure::choose_plan(protocol, random);
-        }
-        // The first of these turns has families on disk.
-        if matches!(turn % 32, 9 | 10) {
-            let plan = Self::of_whole_program(seed, protocol, random);
-            return Self {
-                has_archive: true,
-                finale: Finale::Frozen,
-                ending: Ending::Restore,
-                ..plan
-            };
-        }
-        let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
-        let mut plan = if is_long {
-            Self::of_long_run(protocol, random)
-        } else {
-            Self::of_whole_program(seed, protocol, random)
-        };
-        plan.has_leases = can_lease && random.chance(500);
-        plan.has_name_list = plan.is_lean || random.chance(300);
-        // Each trip has an idempotency key, and all must be able to start.
-        let can_have_trips = protocol != Protocol::Pbft && plan.idempotency_keys_max > 1_000;
-        plan.has_trips = can_have_trips && random.chance(300);
-        // With numbers of their own, a new choice among the following ones changes no other run.
-        let mut own_random = Random::new(!seed);
-        plan.mistakes = Mistake::choose(&plan, &mut own_random);
-        plan.ends_during_join =
-            plan.ending != Ending::None && !protocol.is_byzantine() && own_random.chance(250);
-        // Among random faults, these two are seldom left in force with a quorum beside them.
-        let aimed_faults =
-            [(Fault::FullDisk, Missed::FullLeader), (Fault::OneLink, Missed::CutLink)];
-        for (fault, missed) in aimed_faults {
-            if plan.freezes(fault) && !plan.is_lean && own_random.chance(250) {
-                plan.finale = Finale::Absence(missed);
-            }
-        }
-        let is_eventual = plan.has_eventual_family && plan.sharding == Sharding::Fixed;
-        if is_eventual && plan.mistakes.contains(&Mistake::ReplaceRunning) {
-            plan.finale = Finale::Absence(Missed::Replacement);
-        }
-        plan
-    }
-
     /// Returns the plan of a lean cluster with the meters, and without faults.
     pub(super) fn with_meters(nodes: u64) -> Self {
         Self { has_meters: true, has_name_list: false, ..Self::lean(nodes) }
     }
 
-    fn of_divergence(protocol: Protocol, random: &mut Random) -> Self {
-        let has_leader = !protocol.is_leaderless();
-        let is_sharded = has_leader && random.chance(400);
-        // Each node has a replica of each region.
-        let nodes = if is_sharded { 3 } else { random.between(3, 5) };
-        let share_of_faults = random.pick(&[0, 150, 400]);
-        Self {
-            protocol,
-            sharding: if is_sharded { Sharding::Range } else { Sharding::Fixed },
-            storage_memory: (has_leader && random.chance(400)).then_some(1 << 20),
-            lacks_memory: random.chance(200),
-            faults: FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect(),
-            ..Self::with_meters(nodes)
+    /// Overload and long runs need another timing, so they have plans of their own.
+    pub(super) fn new(seed: u64, random: &mut Random) -> Self {
+        let protocol = PROTOCOLS[(seed % PROTOCOLS.len() as u64) as usize];
+        let turn = seed / PROTOCOLS.len() as u64;
+        if turn % 32 == 26 && !protocol.is_byzantine() {
+            return Self::of_overload(protocol, random);
         }
+        if turn % 16 == 15 && Protocol::ALL.contains(&protocol) {
+            return Self::of_long_run(protocol, random);
+        }
+        let mut plan = Self { protocol, ..Self::calm(0) };
+        features::draw(seed, &mut plan);
+        plan.choose_cluster(random);
+        plan.choose_data(random);
+        plan.choose_events(random);
+        plan
+    }
+
+    fn of_overload(protocol: Protocol, random: &mut Random) -> Self {
+        let bottlenecks = Bottlenecks::choose(protocol, random);
+        // Without a leader, the first windows of all groups use each link. They must fit into a
+        // second.
+        let groups = if protocol.is_leaderless() { 2 } else { random.between(2, 4) };
+        Self { protocol, groups, ..bottlenecks.plan() }
     }
 
     fn of_long_run(protocol: Protocol, random: &mut Random) -> Self {
@@ -377,79 +345,68 @@ impl Plan {
         let has_quorums = protocol == Protocol::MultiPaxos && random.chance(600);
         let phase2 = if has_quorums { Some(random.between(1, nodes / 2)) } else { None };
         let quorums = phase2.map(|phase2| (nodes + 1 - phase2, phase2));
-        Self { protocol, faults, quorums, ..Self::lean(nodes) }
+        let has_leases = random.chance(500);
+        let has_trips = random.chance(300);
+        Self { protocol, faults, quorums, has_leases, has_trips, ..Self::lean(nodes) }
     }
 
-    fn of_whole_program(seed: u64, protocol: Protocol, random: &mut Random) -> Self {
-        let sharding = match protocol {
-            Protocol::Raft | Protocol::MultiPaxos | Protocol::Zab => {
-                random.pick(&[Sharding::Fixed, Sharding::Hash, Sharding::Range, Sharding::Range])
-            }
-            _ => Sharding::Fixed,
+    fn choose_cluster(&mut self, random: &mut Random) {
+        let is_sharded = self.sharding != Sharding::Fixed;
+        self.nodes = if self.has_keys() {
+            4
+        } else if is_sharded {
+            random.pick(&[3, 3, 4, 4, 4, 5, 5, 6, 6, 7])
+        } else {
+            random.pick(&[3, 3, 3, 4, 5, 7])
         };
-        let is_sharded = sharding != Sharding::Fixed;
-        let nodes = match protocol {
-            Protocol::Pbft => 4,
-            _ if is_sharded => random.pick(&[3, 4, 4, 4, 5, 5, 6, 6, 7]),
-            _ => random.pick(&[3, 3, 3, 4, 5, 7]),
-        };
-        let storage_memory = storage_memory(seed, protocol);
-        let has_zones = is_sharded && random.chance(200);
-        let has_long_keys = random.chance(200);
-        let share_of_faults = random.pick(&[150, 300, 500]);
-        Self {
-            protocol,
-            decisions: random.pick(&[DecisionProtocol::Paxos, DecisionProtocol::FastPaxos]),
-            sharding,
-            nodes,
-            groups: if sharding == Sharding::Range { 1 } else { random.between(1, 2) },
-            threads: random.pick(&[1, 1, 3]),
-            has_zones,
-            has_small_node: is_sharded && !has_zones && random.chance(300),
-            lacks_memory: random.chance(150),
-            storage_memory,
-            has_eventual_family: protocol != Protocol::Pbft && random.chance(200),
-            liar: (protocol == Protocol::Pbft && random.chance(500)).then(|| random.between(1, 4)),
-            begins_outdated: random.chance(200),
+        self.decisions = random.pick(&[DecisionProtocol::Paxos, DecisionProtocol::FastPaxos]);
+        self.groups = if self.sharding == Sharding::Range { 1 } else { random.between(1, 2) };
+        self.threads = random.pick(&[1, 1, 3]);
+        self.has_zones = is_sharded && random.chance(200);
+        self.has_small_node = is_sharded && !self.has_zones && random.chance(300);
+        self.lacks_memory = random.chance(150);
+        let can_lease = matches!(self.protocol, Protocol::Raft | Protocol::MultiPaxos);
+        self.has_leases = can_lease && random.chance(500);
+        // A mistake with keys often uses up the one fault that four nodes tolerate.
+        let tolerates_liar = self.protocol == Protocol::Pbft && self.key_mistakes.is_empty();
+        self.liar = (tolerates_liar && random.chance(500)).then(|| random.between(1, 4));
+    }
 
-            keys: random.between(6, 10) as usize,
-            has_long_keys,
-            has_many_regions: is_sharded && random.chance(if has_long_keys { 500 } else { 50 }),
-            large_states: random.pick(&[0, 0, 2, 5]),
-            large_bytes: random.between(10_000, 60_000) as usize,
-            split_bytes: random.pick(&[30_000, 1 << 30]),
-            merge_after: Duration::from_secs(random.pick(&[5, 3_600])),
-            dead_after: Duration::from_secs(random.pick(&[8, 3_600])),
-            snapshot_every: random.pick(&[40, 150, 10_000]),
-            idempotency_keys_max: random.pick(&[30, 100_000]),
-
-            work: Work::ALL
-                .into_iter()
-                .filter(|work| *work == Work::Note || random.chance(600))
-                .filter(|work| work.is_possible_under(protocol))
-                .collect(),
-            faults: FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect(),
-            actions: Action::ALL
-                .into_iter()
-                .filter(|_| random.chance(400))
-                .chain(storage_memory.map(|_| Action::SwitchStorage))
-                .chain(
-                    (protocol == Protocol::Pbft && seed.is_multiple_of(3))
-                        .then_some(Action::RotateKey),
-                )
-                .collect(),
-            finale: Finale::choose(protocol, is_sharded, nodes, random),
-            ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
-            ..Self::calm(nodes)
+    fn choose_data(&mut self, random: &mut Random) {
+        self.keys = random.between(6, 10) as usize;
+        self.has_long_keys = random.chance(200);
+        self.has_many_regions = self.sharding != Sharding::Fixed
+            && random.chance(if self.has_long_keys { 500 } else { 50 });
+        self.large_states = random.pick(&[0, 0, 2, 5]);
+        self.large_bytes = random.between(10_000, 60_000) as usize;
+        self.split_bytes = random.pick(&[30_000, 1 << 30]);
+        self.merge_after = Duration::from_secs(random.pick(&[5, 3_600]));
+        self.dead_after = Duration::from_secs(random.pick(&[8, 3_600]));
+        self.snapshot_every = random.pick(&[40, 150, 10_000]);
+        // Each trip and each step of a run has an idempotency key, and all must be able to end.
+        let needs_many_keys = self.has_trips || self.has_workflows;
+        if !needs_many_keys && random.chance(600) {
+            self.idempotency_keys_max = 30;
         }
     }
-}
 
-/// Every fourth turn through the protocols has families on disk. With the least memory, nothing is
-/// cached and most changes are spilled. With the most, all small states fit.
-fn storage_memory(seed: u64, protocol: Protocol) -> Option<u64> {
-    let turn = seed / PROTOCOLS.len() as u64;
-    let is_possible = !protocol.is_leaderless() && !protocol.is_byzantine();
-    let bytes = [2_000, 30_000, 400_000][(turn % 3) as usize];
-    (is_possible && turn % 4 == 1).then_some(bytes)
+    fn choose_events(&mut self, random: &mut Random) {
+        self.work = Work::ALL.to_vec();
+        self.work.retain(|work| *work == Work::Note || random.chance(600));
+        self.work.retain(|work| work.is_possible_under(self.protocol));
+        let share_of_faults = random.pick(&[150, 300, 500]);
+        self.faults = FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect();
+        self.actions = Action::ALL.into_iter().filter(|_| random.chance(400)).collect();
+        if self.storage_memory.is_some() {
+            self.actions.push(Action::SwitchStorage);
+        }
+        if self.protocol == Protocol::Pbft && random.chance(330) {
+            self.actions.push(Action::RotateKey);
+        }
+        self.mistakes = Mistake::choose(self, random);
+        self.finale = Finale::choose(self, random);
+        self.ending = random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]);
+        self.ends_during_join =
+            self.ending != Ending::None && !self.protocol.is_byzantine() && random.chance(250);
+    }
 }

@@ -360,6 +360,8 @@ pub(super) struct Release {
     pub(super) lacks_trips: bool,
     /// Whether this is a later release, whose accounts have another form.
     pub(super) converts_states: bool,
+    /// Whether this is the release whose meters have another form.
+    pub(super) converts_meters: bool,
     /// What it has changed in the purses. Only this makes it another build.
     pub(super) change: Option<super::careless::program::Change>,
     pub(super) is_on_disk: bool,

@@ -90,7 +90,7 @@ pub(super) struct Service {
     pub(super) outside: SharedOutside,
     pub(super) agency: Agency,
     pub(super) observer: RefCell<Observer>,
-    /// The keys, which only PBFT uses.
+    /// The keys, if the plan has them.
     pub(super) owners: RefCell<Owners>,
     /// How many clusters have come before this one.
     pub(super) generation: u64,
@@ -99,6 +99,8 @@ pub(super) struct Service {
     next_id: Cell<u64>,
     /// Whether a machine with data was lost, and has not been replaced yet.
     pub(super) lacks_disk: Cell<bool>,
+    /// The release of the node that was started last. A new cluster hosts the same groups.
+    latest_release: Cell<Release>,
     /// The nodes that are meant to run.
     setups: RefCell<BTreeMap<u64, Setup>>,
     hosts: RefCell<BTreeMap<u64, Host>>,
@@ -107,24 +109,20 @@ pub(super) struct Service {
 impl Service {
     /// Starts the first cluster of a run.
     pub(super) fn found(plan: Plan, machines: Rc<Machines>, random: Random) -> Rc<Self> {
-        let setup = Setup {
-            join: Vec::new(),
-            sharding: plan.sharding,
-            wrong_setting: None,
-            has_raised_capacity: false,
-            release: Release {
-                protocol: plan.protocol,
-                is_outdated: plan.begins_outdated,
-                has_eventual_family: plan.has_eventual_family,
-                has_epaxos_group: false,
-                has_later_group: false,
-                lacks_family: false,
-                lacks_trips: false,
-                converts_states: false,
-                change: None,
-                is_on_disk: false,
-            },
+        let release = Release {
+            protocol: plan.protocol,
+            is_outdated: plan.begins_outdated,
+            has_eventual_family: plan.has_eventual_family,
+            has_epaxos_group: false,
+            has_later_group: false,
+            lacks_family: false,
+            lacks_trips: false,
+            converts_states: false,
+            converts_meters: false,
+            change: None,
+            is_on_disk: false,
         };
+        let sharding = plan.sharding;
         let first = Self {
             founders: Vec::from_iter(1..=plan.nodes),
             next_id: Cell::new(plan.nodes + 1),
@@ -137,10 +135,11 @@ impl Service {
             owners: RefCell::default(),
             generation: 0,
             lacks_disk: Cell::new(false),
+            latest_release: Cell::new(release),
             setups: RefCell::default(),
             hosts: RefCell::default(),
         };
-        first.start_founders(&setup, &Owners::default(), |_| {})
+        first.start_founders(sharding, &Owners::default(), |_| {})
     }
 
     /// Starts a new cluster with the current release. `prepare` fills the disk of each founder.
@@ -150,18 +149,8 @@ impl Service {
         sharding: Sharding,
         prepare: impl Fn(u64),
     ) -> Rc<Self> {
-        let release = Release {
-            protocol: self.plan.protocol,
-            is_outdated: false,
-            has_eventual_family: self.plan.has_eventual_family,
-            has_epaxos_group: false,
-            has_later_group: false,
-            lacks_family: false,
-            lacks_trips: false,
-            converts_states: false,
-            change: None,
-            is_on_disk: false,
-        };
+        let release =
+            Release { is_outdated: false, lacks_family: false, ..self.latest_release.get() };
         let successor = Self {
             founders: (0..self.plan.nodes.min(4)).map(|_| self.new_id()).collect(),
             next_id: self.next_id.clone(),
@@ -175,20 +164,26 @@ impl Service {
             owners: RefCell::default(),
             generation: self.generation + 1,
             lacks_disk: Cell::new(false),
+            latest_release: Cell::new(release),
             setups: RefCell::default(),
             hosts: RefCell::default(),
         };
+        successor.start_founders(sharding, &self.owners.borrow(), prepare)
+    }
+
+    fn start_founders(
+        self,
+        sharding: Sharding,
+        earlier: &Owners,
+        prepare: impl Fn(u64),
+    ) -> Rc<Self> {
         let setup = Setup {
             join: Vec::new(),
             sharding,
-            release,
+            release: self.latest_release.get(),
             wrong_setting: None,
             has_raised_capacity: false,
         };
-        successor.start_founders(&setup, &self.owners.borrow(), prepare)
-    }
-
-    fn start_founders(self, setup: &Setup, earlier: &Owners, prepare: impl Fn(u64)) -> Rc<Self> {
         self.owners.replace(Owners::new(&self.founders, earlier));
         let service = Rc::new(self);
         for node in service.founders.iter().copied() {
@@ -256,6 +251,7 @@ impl Service {
 
     fn start(self: &Rc<Self>, id: u64) {
         let setup = self.setup(id);
+        self.latest_release.set(setup.release);
         let keys = self.has_keys().then(|| self.keys_of(id));
         if self.plan.next_release.is_some() {
             self.machines
@@ -310,7 +306,7 @@ impl Service {
     }
 
     pub(super) fn has_keys(&self) -> bool {
-        self.plan.protocol == Protocol::Pbft || !self.plan.key_mistakes.is_empty()
+        self.plan.has_keys()
     }
 
     /// Returns the keys for PBFT on the disk of a node.
@@ -360,8 +356,23 @@ impl Service {
                 // A batch of entries that is proposed again must also fit into a segment.
                 .set(&table::APPEND_BYTES_MAX, Size(LEAN_SEGMENT_BYTES / 4));
         }
+        self.configure_whole_program(builder, node, setup)
+    }
+
+    /// Adds the settings of a cluster that is not lean.
+    fn configure_whole_program(
+        &self,
+        mut builder: NodeBuilder,
+        node: u64,
+        setup: &Setup,
+    ) -> NodeBuilder {
+        let plan = &self.plan;
         if let Some(bytes) = plan.storage_memory {
             builder = builder.set(&table::STORAGE_MEMORY, Size(bytes));
+        }
+        // Frequent digests would hide that the replicas are not compared right after an update.
+        if !plan.has_meters {
+            builder = builder.set(&table::DIGEST_EVERY, Duration::from_secs(10));
         }
         let is_small = self.small_node() == Some(node) && !setup.has_raised_capacity;
         let command = COMMAND_BYTES as u64;
@@ -373,7 +384,6 @@ impl Service {
             .set(&table::SNAPSHOT_EVERY, plan.snapshot_every)
             // Nodes differ in this while an operator changes it.
             .set(&table::CLOCK_SLEW, if node.is_multiple_of(3) { 0 } else { 50 })
-            .set(&table::DIGEST_EVERY, Duration::from_secs(10))
             .set_unchecked(&table::SNAPSHOT_BYTES, Size(8 * command))
             .set_unchecked(&table::JOURNAL_SEGMENT, Size(plan.segment_bytes()))
             .set_unchecked(&table::APPEND_BYTES_MAX, Size(command))

@@ -16,19 +16,17 @@ use tracing::Level;
 
 use super::{
     callers::Work,
-    careless::program::Change,
-    coverage, known_bugs,
+    coverage::Coverage,
+    features::Feature,
+    known_bugs,
     operator::Action,
-    plan::Plan,
+    plan::{Ending, Plan},
     runner::{Report, run_seed},
 };
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     config::{protocols::Protocol, sharding::Sharding},
-    testing::{
-        service::check::parse_seeds,
-        virtual_time::{random::Random, tally::Tally},
-    },
+    testing::{service::check::parse_seeds, virtual_time::random::Random},
 };
 
 /// A known bug must show within so many seeds.
@@ -36,6 +34,17 @@ const SEEDS_FOR_A_BUG: u64 = 20_000;
 
 /// The stack of a thread that runs seeds. All nodes of a cluster encode their states on it.
 const STACK_BYTES: usize = 64 << 20;
+
+/// Each of these adds much work or a whole phase to a run.
+const SLOW_FEATURES: [Feature; 7] = [
+    Feature::Trips,
+    Feature::Workflows,
+    Feature::Erasure,
+    Feature::Archive,
+    Feature::Repair,
+    Feature::CarelessRelease,
+    Feature::KeyMistakes,
+];
 
 /// Returns the seeds of `NODE_SEEDS`, which is one seed or a range such as `0..5000`.
 fn chosen_seeds() -> Option<Range<u64>> {
@@ -129,7 +138,7 @@ fn command_to_repeat(seed: u64) -> String {
 // Goal: whole nodes are safe, make progress, tell the truth and come to rest, under all faults and
 // actions of operators.
 // Method: the search that this module's parent describes. A large run also fails if a fault or an
-// action has happened too rarely to count as tested.
+// action has happened too rarely to count as tested, or if two features have never met.
 #[test]
 fn whole_nodes_pass() {
     check_seeds(chosen_seeds().unwrap_or(0..1));
@@ -184,27 +193,13 @@ fn seed_with_leases_of_regions_passes() {
 }
 
 #[test]
-fn seed_with_workflows_passes() {
-    check_seeds(first_seed_with(|plan| plan.has_workflows && plan.nodes == 3));
-}
-
-#[test]
-fn seed_with_erasures_passes() {
-    check_seeds(first_seed_with(|plan| plan.has_people && plan.nodes == 3));
-}
-
-#[test]
-fn seed_with_an_archive_passes() {
+fn seed_with_workflows_erasures_and_an_archive_passes() {
     check_seeds(first_seed_with(|plan| {
-        plan.has_archive && plan.storage_memory.is_none() && plan.nodes == 3
+        let is_restored = plan.has_archive && plan.ending == Ending::Restore;
+        let has_no_phases = !plan.has_meters && plan.next_release.is_none() && !plan.has_keys();
+        let is_small = plan.nodes == 3 && plan.storage_memory.is_none() && !plan.has_many_regions;
+        plan.has_workflows && plan.has_people && is_restored && has_no_phases && is_small
     }));
-}
-
-#[test]
-fn seeds_with_careless_releases_pass() {
-    for change in Change::ALL {
-        check_seeds(first_seed_with(|plan| plan.next_release == Some(change) && plan.nodes == 3));
-    }
 }
 
 #[test]
@@ -214,12 +209,14 @@ fn soak_seed_with_a_long_run_passes() {
 
 /// Returns whether a plan reads at all levels, and is quick enough without optimization.
 fn is_small_with_reads(plan: &Plan) -> bool {
-    plan.nodes <= 4 && plan.groups == 1 && !plan.has_many_regions && plan.work.contains(&Work::Read)
+    let is_small = plan.nodes <= 4 && plan.groups == 1 && !plan.has_many_regions;
+    let is_slow = SLOW_FEATURES.iter().any(|feature| feature.is_in(plan));
+    is_small && !is_slow && plan.work.contains(&Work::Read)
 }
 
 fn check_seeds(seeds: Range<u64>) {
     let count = seeds.end - seeds.start;
-    let mut tally = Tally::default();
+    let mut coverage = Coverage::default();
     let mut failed = Vec::new();
     let mut simulated = Duration::ZERO;
     let mut processor_time = Duration::ZERO;
@@ -232,14 +229,14 @@ fn check_seeds(seeds: Range<u64>) {
             eprintln!("seed {seed} ({protocol}) fails at {:?}: {failure}", report.simulated);
             failed.push(seed);
         }
-        tally.merge(&report.tally);
+        coverage.add_run(&report.plan, &report.tally);
         if report.plan.nodes == 4 {
             simulated += report.simulated;
             processor_time += report.processor_time;
         }
         true
     });
-    eprintln!("{tally:?}");
+    eprintln!("{:?}", coverage.tally);
     if !simulated.is_zero() {
         let per_minute = processor_time.div_duration_f64(simulated) * 60.0;
         eprintln!("a simulated minute of four nodes takes {per_minute:.2} processor seconds");
@@ -248,8 +245,8 @@ fn check_seeds(seeds: Range<u64>) {
         let command = command_to_repeat(*first);
         panic!("{} of {count} seeds fail; repeat one with\n{command}", failed.len());
     }
-    let rare = if plan_filter().is_some() { Vec::new() } else { coverage::too_rare(&tally, count) };
-    assert!(rare.is_empty(), "these events are too rare: {rare:#?}");
+    let gaps = if plan_filter().is_some() { Vec::new() } else { coverage.gaps() };
+    assert!(gaps.is_empty(), "these are too rare: {gaps:#?}");
 }
 
 // Goal: the search finds each bug that whole nodes have had.
@@ -331,7 +328,8 @@ fn recorded_catches_name_hunted_bugs() {
 fn soak_same_seed_same_nodes() {
     let has_all_callers = |plan: &Plan| {
         let has_client = plan.work.contains(&Work::Connect);
-        is_small_with_reads(plan) && has_client && plan.has_name_list && plan.has_trips
+        let has_sagas_and_runs = plan.has_trips && plan.has_workflows;
+        plan.nodes <= 4 && has_client && plan.has_name_list && has_sagas_and_runs && plan.has_people
     };
     let seeds = chosen_seeds().unwrap_or_else(|| first_seed_with(has_all_callers));
     let mut traces = Vec::new();

@@ -1,4 +1,4 @@
-//! The run in which the operator deploys a careless release (`program.rs`), with and without
+//! The phase in which the operator deploys a careless release (`program.rs`), with and without
 //! crashes. It must be refused or harmless: no result that a caller was given may change
 //! (`payers.rs`), and the cluster must serve again when the operator follows the nodes' advice.
 
@@ -10,14 +10,17 @@ use std::{rc::Rc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use self::{payers::Payers, program::Change};
+use self::{
+    payers::Payers,
+    program::{Change, PURSES},
+};
 use super::{
-    plan::Plan,
-    service::Service,
-    storm::{FAULTS, Storm},
+    divergence::groups,
+    service::{Service, node_id},
+    storm::Storm,
 };
 use crate::{
-    config::{protocols::Protocol, sharding::Sharding},
+    group::hosted::Group,
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},
         platform::spawn,
@@ -25,10 +28,10 @@ use crate::{
     },
 };
 
-/// How long the operator waits for a node to become ready.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// For how many election timeouts the operator waits for a node to become ready.
+const PATIENCE_TIMEOUTS: u32 = 20;
 
-const STORM: Duration = Duration::from_secs(120);
+const STORM: Duration = Duration::from_secs(16);
 
 /// How the operator ends a node for its update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,27 +42,11 @@ enum Stop {
     AllByCrash,
 }
 
-pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
-    let has_leader = !protocol.is_leaderless();
-    let is_sharded = has_leader && random.chance(250);
-    let nodes = if is_sharded { 3 } else { random.pick(&[1, 3, 3, 3, 5]) };
-    let share_of_faults = if nodes == 1 { 0 } else { random.pick(&[0, 0, 200]) };
-    Plan {
-        protocol,
-        next_release: Some(random.pick(&Change::ALL)),
-        has_name_list: false,
-        sharding: if is_sharded { Sharding::Hash } else { Sharding::Fixed },
-        storage_memory: (has_leader && random.chance(250)).then_some(1 << 20),
-        lacks_memory: random.chance(150),
-        faults: FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect(),
-        ..Plan::lean(nodes)
-    }
-}
-
 pub(super) async fn play(service: &Rc<Service>, change: Change, random: &mut Random) {
+    tracing::info!(target: "phase", "the operator deploys the release {change:?}");
     let payers = Payers::start(service, random).await;
-    sleep(Duration::from_secs(random.between(5, 15))).await;
-    let has_faults = !service.plan.faults.is_empty();
+    sleep(service.draw_time(1_000, 3_000, random)).await;
+    let has_faults = !service.plan.faults.is_empty() && random.chance(330);
     let mut storm = Storm::new(service, random.fork());
     let storm = has_faults.then(|| spawn(async move { storm.rage(STORM).await }));
 
@@ -99,6 +86,7 @@ async fn deploy(service: &Rc<Service>, change: Change, stop: Stop, random: &mut 
     let is_stubborn = stop == Stop::AllByCrash || random.chance(300);
     let mut is_deployed = true;
     for node in nodes {
+        let had_purses = has_purses(service, node);
         if stop == Stop::ByCrash {
             service.machines.crash(node, random.chance(500));
         }
@@ -107,17 +95,26 @@ async fn deploy(service: &Rc<Service>, change: Change, stop: Stop, random: &mut 
             continue;
         }
         let is_ready = await_ready(service, &[node]).await;
-        assert!(!is_ready || !change.is_unsafe(), "node {node} is ready with an unsafe release");
+        // Only a replica compares its program with the group's record.
+        let must_refuse = change.is_unsafe() && had_purses && has_purses(service, node);
+        assert!(!(is_ready && must_refuse), "node {node} is ready with an unsafe release");
         is_deployed &= is_ready;
         if !is_ready && !is_stubborn {
             break;
         }
-        sleep(Duration::from_millis(random.between(0, 5_000))).await;
+        sleep(service.draw_time(0, 1_000, random)).await;
     }
     if stop == Stop::AllByCrash {
         return await_ready(service, &service.nodes()).await;
     }
     is_deployed
+}
+
+/// Returns whether a node runs, and has the state of some purses.
+fn has_purses(service: &Service, node: u64) -> bool {
+    let Some(host) = service.host(node) else { return false };
+    let is_witness = |group: &Group| group.status().membership.is_witness(node_id(node));
+    groups(&host, PURSES).iter().any(|group| group.has_replica() && !is_witness(group))
 }
 
 async fn install(service: &Rc<Service>, node: u64, change: Option<Change>) {
@@ -137,7 +134,7 @@ async fn run_everywhere(service: &Rc<Service>, change: Option<Change>) -> bool {
 }
 
 async fn await_ready(service: &Service, nodes: &[u64]) -> bool {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + service.election_timeout() * PATIENCE_TIMEOUTS;
     let is_ready = |node: &u64| service.host(*node).is_some_and(|host| host.is_ready());
     while !nodes.iter().all(is_ready) {
         if Instant::now() >= until {

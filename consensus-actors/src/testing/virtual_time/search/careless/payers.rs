@@ -23,7 +23,7 @@ use super::{
 use crate::{
     base::error::{Error, Result},
     group::calls::call::Call,
-    testing::virtual_time::{platform::spawn, random::Random},
+    testing::virtual_time::{faults::Cluster, platform::spawn, random::Random},
 };
 
 const PURSE_COUNT: u32 = 3;
@@ -59,7 +59,7 @@ async fn read(host: &Host, id: u32) -> Result<Option<Seen>> {
 
 impl Payers {
     pub(super) async fn start(service: &Rc<Service>, random: &mut Random) -> Rc<Self> {
-        let host = service.await_host(1).await;
+        let host = service.await_host(service.nodes()[0]).await;
         for purse in 0..PURSE_COUNT {
             call::<()>(&host, Ask::Command(on_purse("open", purse))).await.expect("all nodes run");
         }

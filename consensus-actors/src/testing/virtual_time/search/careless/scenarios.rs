@@ -9,12 +9,32 @@ use super::{
     super::{divergence::groups, plan::Plan, scenarios::run, service::node_id},
     await_ready, install,
     payers::Payers,
+    play,
     program::{Change, PURSES},
 };
 use crate::testing::virtual_time::{faults::Cluster, platform::spawn};
 
 fn plan(change: Change) -> Plan {
     Plan { next_release: Some(change), ..Plan::lean(3) }
+}
+
+fn deploy_each_change(nodes: u64) {
+    for change in Change::ALL {
+        let plan = Plan { nodes, has_name_list: false, ..plan(change) };
+        run(plan, async move |service, mut random| play(&service, change, &mut random).await);
+    }
+}
+
+// Goal: each careless release is refused or harmless.
+#[test]
+fn careless_releases_change_no_result() {
+    deploy_each_change(3);
+}
+
+// Goal: the same holds without a peer, which no cluster of the search lacks.
+#[test]
+fn soak_careless_releases_change_no_result_on_one_node() {
+    deploy_each_change(1);
 }
 
 // Goal: a careless release stops only its own node, even if that has become the leader.

@@ -1,5 +1,4 @@
-//! The run in which an operator erases again and again, while faults come and go, members change and
-//! regions move. Some seeds first restore or recover the cluster.
+//! Callers that forget persons, and an operator who erases again and again.
 //!
 //! Each person has an address that occurs nowhere else. Whenever an erasure succeeds, all files are
 //! searched for the addresses that were gone when it began. `rules.rs` has a fixed sequence for each
@@ -7,45 +6,41 @@
 
 mod rules;
 
-use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
+use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
 
 use consensus_actors::{Family, Result, Storage, eventual::LastWrite, prelude::*};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
-    callers::{Callers, Work},
-    new_cluster,
-    operator::{self, Action, Operator},
-    plan::{Ending, Plan},
+    operator::Operator,
     program::Release,
-    rest::{self, await_service, eventually},
-    service::Service,
-    storm::{FAULTS, Storm},
+    rest::{await_service, eventually},
+    service::{Service, node_id},
 };
 use crate::{
     base::error::Code,
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         Shared,
-        operations::erasure::{ErasureScope, advance},
+        directory::members::known_members,
+        erasure::{ErasureScope, advance},
         regions::splitting::split_region,
     },
     surroundings::DiskPath,
-    testing::virtual_time::{
-        faults::{Cluster, end_all_faults},
-        machines::DATA,
-        platform::spawn,
-        random::Random,
-    },
+    testing::virtual_time::{faults::Cluster, machines::DATA, platform::spawn, random::Random},
 };
-
-const STORM: Duration = Duration::from_secs(20);
 
 /// Without faults, an erasure must not take longer.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// So many persons are registered before a restore.
-const FIRST_PEOPLE: u64 = 20;
+/// So many persons stay registered for a while, so that snapshots and backups have their addresses.
+const REGISTERED_MIN: usize = 5;
+
+/// The person who is never forgotten.
+const RESIDENT: u64 = 0;
 
 const PEOPLE: &str = "people";
 
@@ -136,122 +131,90 @@ fn address_of(person: u64) -> String {
     format!("{STREET}{person:04}")
 }
 
-fn calm_plan(protocol: Protocol) -> Plan {
-    let nodes = if protocol.is_byzantine() { 4 } else { 3 };
-    Plan {
-        protocol,
-        has_people: true,
-        keys: 2,
-        work: vec![Work::Note],
-        snapshot_every: 10_000,
-        ..Plan::calm(nodes)
+/// What the callers know of the persons, apart from the resident.
+#[derive(Default)]
+pub(super) struct Register {
+    last_person: u64,
+    /// The persons who are yet to be forgotten.
+    registered: VecDeque<u64>,
+    gone: Vec<u64>,
+}
+
+impl Register {
+    /// A restore brings addresses back. The manual advises to delete and erase them again.
+    pub(super) fn begin_new_cluster(&mut self) {
+        self.registered.extend(self.gone.drain(..));
     }
 }
 
-pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
-    let can_shard = !protocol.is_leaderless() && !protocol.is_byzantine();
-    let is_sharded = can_shard && random.chance(600);
-    let is_on_disk = can_shard && random.chance(500);
-    let mut actions = vec![Action::Merge, Action::Move, Action::Backup];
-    actions.extend(
-        [Action::Add, Action::Replace, Action::Drain].into_iter().filter(|_| random.chance(400)),
-    );
-    actions.extend(is_on_disk.then_some(Action::SwitchStorage));
-    let share_of_faults = random.pick(&[0, 100, 300]);
-    Plan {
-        nodes: if is_sharded || protocol.is_byzantine() { 4 } else { 3 },
-        sharding: if is_sharded { Sharding::Range } else { Sharding::Fixed },
-        storage_memory: is_on_disk.then(|| random.pick(&[2_000, 400_000])),
-        has_eventual_family: !protocol.is_byzantine() && random.chance(250),
-        lacks_memory: random.chance(150),
-        snapshot_every: random.pick(&[40, 10_000]),
-        faults: FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect(),
-        actions,
-        ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
-        ..calm_plan(protocol)
+/// Does nothing unless the plan has persons. The cluster has no faults.
+pub(super) async fn register_resident(service: &Service) {
+    if service.plan.has_people {
+        let register = async || people(service).register(RESIDENT).await;
+        eventually("a registration", async || register().await.map_err(|error| error.to_string()))
+            .await;
     }
 }
 
-pub(super) async fn play(mut service: Rc<Service>, random: &mut Random) {
-    await_service(&service).await;
-    for person in 0..FIRST_PEOPLE {
-        people(&service).register(person).await.expect("the cluster serves");
-    }
-    service = match service.plan.ending {
-        Ending::None => service,
-        Ending::Restore => restore(&service, random).await,
-        Ending::Recover => new_cluster::recover(&service, None, random),
-    };
-    await_service(&service).await;
-    operator::resume(&service, random).await;
-    people(&service).register(0).await.expect("the cluster serves");
-
-    let callers = Callers::start(&service, random.fork());
-    let operator = spawn(Operator::new(&service, random.fork()).work_for(STORM));
-    let mut storm = Storm::new(&service, random.fork());
-    let gone = RefCell::new(Vec::new());
-    let mut eraser = Operator::new(&service, random.fork());
-    let keep_erasing = async {
-        loop {
-            sleep(Duration::from_millis(500)).await;
-            let gone_before = gone.borrow().clone();
-            erase_and_check(&mut eraser, &gone_before).await.ok();
-        }
-    };
-    tokio::select! {
-        biased;
-        () = storm.rage(STORM) => {}
-        () = keep_forgetting(&service, &gone, random.fork()) => {}
-        () = keep_erasing => {}
-    }
-    tracing::info!(target: "phase", "all faults end");
-    end_all_faults(&service);
-    service.level_clocks();
-    operator.await.expect("the operator comes to an end").finish().await;
-    await_service(&service).await;
-    let gone = gone.take();
-    eventually("an erasure", async || erase_and_check(&mut eraser, &gone).await).await;
-    callers.stop().await;
-    lose_power(&service, &gone).await;
-    rest::check(&service, random).await;
+/// Starts a caller and an operator. Both run until they are aborted.
+pub(super) fn start_callers(service: &Rc<Service>, random: &mut Random) -> [JoinHandle<()>; 2] {
+    [
+        spawn(keep_forgetting(Rc::clone(service), random.fork())),
+        spawn(keep_erasing(Operator::new(service, random.fork()))),
+    ]
 }
 
-async fn restore(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
-    let backup = Operator::new(old, random.fork()).last_backup().await;
-    new_cluster::restore(old, backup)
+/// Checks that an erasure succeeds in a cluster without faults, and that it lasts.
+pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
+    let gone = service.model.borrow().people.gone.clone();
+    let mut operator = Operator::new(service, random.fork());
+    eventually("an erasure", async || erase_and_check(&mut operator, &gone).await).await;
+    lose_power(service, &gone).await;
 }
 
 fn people(service: &Service) -> People {
     service.hosts().swap_remove(0).handles.people.expect("the plan has them")
 }
 
-/// Registers and forgets all persons but number 0, and sometimes splits their family in between.
-async fn keep_forgetting(service: &Service, gone: &RefCell<Vec<u64>>, mut random: Random) {
-    for person in 1..u64::MAX {
-        sleep(Duration::from_millis(200)).await;
+/// Registers and forgets persons, and sometimes splits their family in between.
+async fn keep_forgetting(service: Rc<Service>, mut random: Random) {
+    loop {
+        sleep(Duration::from_millis(100)).await;
         let Some(host) = service.any_host(&mut random) else { continue };
-        if service.plan.sharding == Sharding::Range && random.chance(80) {
+        let Some(people) = host.handles.people.clone() else { continue };
+        if service.plan.sharding == Sharding::Range && random.chance(20) {
             let shared = host.shared();
-            spawn(
-                host.process
-                    .run(async move { split_region(&shared, PEOPLE, Some(&key_of(person))).await }),
-            );
+            let key = key_of(service.model.borrow().people.last_person);
+            spawn(host.process.run(async move { split_region(&shared, PEOPLE, Some(&key)).await }));
         }
-        let people = host.handles.people.expect("the plan has them");
-        let calls = async move {
-            if person >= FIRST_PEOPLE {
-                people.register(person).await?;
+        if service.model.borrow().people.registered.len() <= REGISTERED_MIN {
+            service.model.borrow_mut().people.last_person += 1;
+            let person = service.model.borrow().people.last_person;
+            if host.process.run(async move { people.register(person).await }).await == Some(Ok(()))
+            {
+                service.model.borrow_mut().people.registered.push_back(person);
             }
-            people.forget(person).await
-        };
-        if let Some(Ok(())) = host.process.run(calls).await {
-            gone.borrow_mut().push(person);
+        } else {
+            let person = service.model.borrow_mut().people.registered.pop_front();
+            let person = person.expect("some are registered");
+            if host.process.run(async move { people.forget(person).await }).await == Some(Ok(())) {
+                service.model.borrow_mut().people.gone.push(person);
+            }
         }
     }
 }
 
+async fn keep_erasing(mut operator: Operator) {
+    loop {
+        sleep(Duration::from_millis(operator.random.between(500, 3_000))).await;
+        let gone = operator.service.model.borrow().people.gone.clone();
+        // An erasure waits for as long as a fault lasts.
+        timeout(PATIENCE / 2, erase_and_check(&mut operator, &gone)).await.ok();
+    }
+}
+
 /// Runs an erasure through changing nodes. Returns the reason if it is refused.
-pub(super) async fn erase(
+async fn erase(
     operator: &mut Operator,
     mut cursor: Option<String>,
     scope: ErasureScope,
@@ -272,27 +235,43 @@ pub(super) async fn erase(
 }
 
 async fn erase_and_check(operator: &mut Operator, gone: &[u64]) -> Result<(), String> {
+    let service = Rc::clone(&operator.service);
+    let lost_writes = || service.machines.seen().1.of("writes of rows lost");
+    let lost_writes_before = lost_writes();
     erase(operator, None, ErasureScope::default()).await?;
-    operator.service.machines.count("erasure");
-    check_files(&operator.service, gone);
+    // That fault puts an earlier content back into a file, perhaps after its erasure.
+    if lost_writes() == lost_writes_before {
+        service.machines.count("erasure");
+        check_files(&service, gone);
+    }
     Ok(())
 }
 
-/// Checks that a loss of power brings no address back, and that person 0 still has one.
+/// Checks that a loss of power brings no address back, and that the resident still has one.
 async fn lose_power(service: &Rc<Service>, gone: &[u64]) {
     service.nodes().into_iter().for_each(|node| service.machines.crash(node, true));
     check_files(service, gone);
     service.nodes().into_iter().for_each(|node| service.restart(node));
     await_service(service).await;
     let read = async || {
-        people(service).persons.at(key_of(0)).address().await.map_err(|error| error.to_string())
+        people(service)
+            .persons
+            .at(key_of(RESIDENT))
+            .address()
+            .await
+            .map_err(|error| error.to_string())
     };
-    assert_eq!(eventually("a read", read).await, address_of(0), "a live value is lost");
+    assert_eq!(eventually("a read", read).await, address_of(RESIDENT), "a live value is lost");
     check_files(service, gone);
 }
 
+/// Searches the files of all nodes but the removed ones, whose disks the operator must destroy.
 fn check_files(service: &Service, gone: &[u64]) {
-    for node in service.nodes() {
+    let hosts = service.hosts();
+    let is_removed = |node: &u64| {
+        hosts.iter().any(|host| known_members(&host.shared()).is_retired(node_id(*node)))
+    };
+    for node in service.nodes().into_iter().filter(|node| !is_removed(node)) {
         check_path(node, &service.machines.surroundings(node).path(DATA), gone);
     }
 }

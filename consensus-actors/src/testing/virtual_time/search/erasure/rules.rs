@@ -4,9 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use tokio::time::sleep;
 
-use super::{
-    PEOPLE, calm_plan, check_files, erase, erase_and_check, key_of, lose_power, people, restore,
-};
+use super::{PEOPLE, check_files, erase, erase_and_check, key_of, lose_power, people};
 use crate::{
     answers::HandOverState,
     base::{
@@ -22,7 +20,9 @@ use crate::{
         faults::Cluster,
         search::{
             archives::station::{SCHEDULE, Station},
+            callers::Work,
             mistakes::settings::{WrongSetting, restart_with},
+            new_cluster::restore,
             operator::Operator,
             plan::Plan,
             program::Errand,
@@ -34,6 +34,18 @@ use crate::{
 };
 
 const GONE: [u64; 6] = [1, 2, 3, 4, 5, 6];
+
+fn calm_plan(protocol: Protocol) -> Plan {
+    let nodes = if protocol.is_byzantine() { 4 } else { 3 };
+    Plan {
+        protocol,
+        has_people: true,
+        keys: 2,
+        work: vec![Work::Note],
+        snapshot_every: 10_000,
+        ..Plan::calm(nodes)
+    }
+}
 
 fn raft() -> Plan {
     calm_plan(Protocol::Raft)
@@ -138,7 +150,7 @@ fn marks_of_deletes_are_erased() {
 fn seed_is_erased() {
     for plan in [raft(), one_node_on_disk(), calm_plan(Protocol::Pbft)] {
         play(plan, async |old, operator| {
-            let service = restore(old, &mut operator.random).await;
+            let service = restore(old, operator.last_backup().await);
             await_service(&service).await;
             forget_all(&service).await;
             let mut operator = Operator::new(&service, operator.random.fork());

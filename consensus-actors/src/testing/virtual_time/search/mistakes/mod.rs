@@ -53,7 +53,7 @@ impl Mistake {
 
     /// Chooses the mistakes of a run. In half of the runs, the operator makes none.
     pub(super) fn choose(plan: &Plan, random: &mut Random) -> Vec<Self> {
-        if plan.is_lean || random.chance(500) {
+        if random.chance(500) {
             return Vec::new();
         }
         let possible = Self::ALL.iter().copied().filter(|mistake| mistake.is_possible_in(plan));
@@ -67,12 +67,12 @@ impl Mistake {
             | Self::SkipStart
             | Self::ActTwice
             | Self::AbandonBackup => true,
-            // With keys, each change needs approvals, whose mistakes have runs of their own.
+            // With keys, each change needs approvals, whose mistakes have a phase of their own.
             Self::StopEarly
             | Self::ReplaceRunning
             | Self::ReplaceRemoved
             | Self::OverlapChanges
-            | Self::AbandonChange => !plan.protocol.is_byzantine(),
+            | Self::AbandonChange => !plan.has_keys(),
             Self::UpdateWithoutWaiting | Self::UpdateBackwards => plan.begins_outdated,
         }
     }

@@ -31,22 +31,19 @@ impl Bottlenecks {
     pub(super) const USUAL: Self =
         Self { link_rate: 100_000, sync_delay: Duration::from_millis(20), proposals_max: 16_384 };
 
+    pub(super) fn choose(protocol: Protocol, random: &mut Random) -> Self {
+        // Under EPaxos, an entry waits for its owner's sync and then for that of a peer.
+        let sync_ms_max = if protocol.is_leaderless() { 20 } else { 40 };
+        Self {
+            link_rate: random.between(60_000, 300_000),
+            sync_delay: Duration::from_millis(random.between(5, 40).min(sync_ms_max)),
+            ..Self::USUAL
+        }
+    }
+
     pub(super) fn plan(self) -> Plan {
         Plan { bottlenecks: Some(self), has_name_list: false, groups: 2, ..Plan::lean(3) }
     }
-}
-
-pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
-    // Under EPaxos, an entry waits for its owner's sync and then for that of a peer.
-    let sync_ms_max = if protocol.is_leaderless() { 20 } else { 40 };
-    let bottlenecks = Bottlenecks {
-        link_rate: random.between(60_000, 300_000),
-        sync_delay: Duration::from_millis(random.between(5, 40).min(sync_ms_max)),
-        ..Bottlenecks::USUAL
-    };
-    // Without a leader, the first windows of all groups use each link, and must fit into a second.
-    let groups = if protocol.is_leaderless() { 2 } else { random.between(2, 4) };
-    Plan { protocol, groups, ..bottlenecks.plan() }
 }
 
 pub(super) fn slow_down(service: &Service) {

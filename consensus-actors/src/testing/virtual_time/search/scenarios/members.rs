@@ -311,14 +311,14 @@ fn removal_names_a_later_lack_of_room() {
             })
             .await;
         }
-        stage.pause_driver(true).await;
+        stage.operator.pause_any_driver(true).await;
         let begun = request_at(&service, 2, &removal(1)).await.expect("the regions still fit");
         assert!(!begun.done);
 
         let too_much = 2 * SMALL_CAPACITY as usize;
         callers::grow(&service, &service.running(2), service.keys()[0], too_much).await;
         stage.await_regions(|list| list.regions.iter().any(|row| row.bytes > SMALL_CAPACITY)).await;
-        stage.pause_driver(false).await;
+        stage.operator.pause_any_driver(false).await;
         eventually("the reason", async || {
             let waiting = request_at(&service, 2, &removal(1)).await.expect("the drain goes on");
             let has_reason = waiting.effect.contains("no other node has room");

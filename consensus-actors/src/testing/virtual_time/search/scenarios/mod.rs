@@ -121,13 +121,6 @@ impl Stage {
         self.service.restart(node);
     }
 
-    async fn pause_driver(&mut self, is_on: bool) {
-        eventually("a pause or its end", async || {
-            self.operator.pause_driver(is_on).await.map_err(|error| error.to_string())
-        })
-        .await;
-    }
-
     /// Waits until each region rests on three running nodes, and the list `is_wanted`.
     async fn await_regions(&self, is_wanted: impl Fn(&RegionList) -> bool) {
         eventually("the placement of regions", async || {
@@ -185,14 +178,14 @@ fn soak_cluster_grows_to_nine_nodes_and_shrinks_again() {
         }
         stage.await_regions(is_spread).await;
 
-        stage.pause_driver(true).await;
+        stage.operator.pause_any_driver(true).await;
         for node in [3, 6, 9] {
             stage.service.machines.crash(node, false);
         }
         stage.check_money().await;
         stage.service.restart(3);
         stage.service.restart(6);
-        stage.pause_driver(false).await;
+        stage.operator.pause_any_driver(false).await;
         stage.await_regions(|_| true).await;
 
         stage.remove(9).await;

@@ -169,7 +169,7 @@ fn repair_needs_all_members_with_one_release() {
         let leader = service.await_leader(&groups(&service.running(1), METERS)[0].name).await;
         let host = service.running(leader);
         let follower = service.others(leader)[0];
-        service.reconfigure(follower, |setup| setup.release.converts_states = true).await;
+        service.reconfigure(follower, |setup| setup.release.converts_meters = true).await;
         super::rest::await_service(&service).await;
         let refusal = repair(&host, METERS, leader).await.unwrap_err();
         assert!(refusal.contains("run different releases"), "{refusal}");

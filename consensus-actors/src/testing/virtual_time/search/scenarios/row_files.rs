@@ -276,7 +276,7 @@ fn readiness_waits_for_indexes() {
             send(&host, METERS, visit).await.expect("the cluster serves");
         }
         take_checkpoint(&service, 1).await;
-        service.reconfigure(1, |setup| setup.release.converts_states = true).await;
+        service.reconfigure(1, |setup| setup.release.converts_meters = true).await;
         let group = meters(&service, 1).await;
         within(Duration::from_secs(60), "the readiness", async || {
             unready_reason(&service.running(1).shared(), None).map_or(Ok(()), Err)

@@ -299,12 +299,12 @@ async fn update_during_pause(service: &Rc<Service>, rolled_back: u64) {
         service.machines.disk(node).set_sync_delay(Duration::ZERO);
     }
     for node in service.nodes() {
-        service.reconfigure(node, |setup| setup.release.converts_states = true).await;
+        service.reconfigure(node, |setup| setup.release.converts_meters = true).await;
     }
     await_finding(service, "has paused for a change of members").await;
 
     for node in 1..=rolled_back {
-        service.reconfigure(node, |setup| setup.release.converts_states = false).await;
+        service.reconfigure(node, |setup| setup.release.converts_meters = false).await;
     }
     visit_meter(service).await;
 }

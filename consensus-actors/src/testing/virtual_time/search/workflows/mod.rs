@@ -1,6 +1,4 @@
-//! The run in which callers start, signal, retry and cancel the runs of a workflow, while faults come
-//! and go, regions change, and an operator restarts and updates nodes and erases. Some seeds then
-//! restore or recover the cluster.
+//! Callers that start, signal, retry and cancel the runs of a workflow.
 //!
 //! The steps check their own attempts (`program.rs`). In the end, what each run believes to have
 //! done is compared with what has happened. `rules.rs` and `promises.rs` have a fixed sequence for
@@ -12,28 +10,28 @@ mod rules;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::{task::JoinHandle, time::sleep};
 
 use self::program::{Diary, Move, NUDGE, SCRIPTS, Script, Theatre};
 use super::{
-    erasure::erase,
     new_cluster,
-    operator::{self, Action, Operator},
+    operator::Operator,
     plan::{Ending, Plan},
-    rest::{await_service, eventually},
-    service::Service,
-    storm::{FAULTS, Storm},
+    rest::eventually,
+    service::{Host, Service},
 };
 use crate::{
     base::{error::Result, sync::lock},
-    config::{protocols::Protocol, sharding::Sharding},
-    node::{Shared, operations::erasure::ErasureScope, regions::splitting::split_region},
-    testing::virtual_time::{faults::end_all_faults, platform::spawn, random::Random},
-    workflow,
-    workflow::{Receipt, Status},
+    config::sharding::Sharding,
+    node::{Shared, regions::splitting::split_region},
+    testing::virtual_time::{platform::spawn, random::Random},
+    workflow::{self, Receipt, Status},
 };
 
-const STORM: Duration = Duration::from_secs(16);
+/// The number of callers. Each is a tenant.
+const TENANTS: u64 = 2;
+
+const CALLS_PER_RUN: u64 = 6;
 
 const MOVES: [Move; 10] = [
     Move::Step,
@@ -49,8 +47,8 @@ const MOVES: [Move; 10] = [
 ];
 
 /// What a caller has asked of a run.
-#[derive(Default)]
-struct Order {
+#[derive(Clone, Default)]
+pub(super) struct Order {
     moves: Vec<Move>,
     is_start_sent: bool,
     is_started: bool,
@@ -58,80 +56,57 @@ struct Order {
     signals: Vec<u64>,
 }
 
-type Orders = BTreeMap<String, Order>;
+pub(super) type RunOrders = BTreeMap<String, Order>;
 
 fn calm_plan(nodes: u64) -> Plan {
     Plan { has_workflows: true, keys: 1, work: Vec::new(), ..Plan::calm(nodes) }
 }
 
-pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
-    let has_leader = !protocol.is_leaderless();
-    Plan {
-        protocol,
-        sharding: if has_leader && random.chance(600) { Sharding::Range } else { Sharding::Fixed },
-        storage_memory: (has_leader && random.chance(400)).then_some(30_000),
-        faults: FAULTS.into_iter().filter(|_| random.chance(300)).collect(),
-        actions: vec![Action::Merge, Action::Move, Action::Backup, Action::Restart, Action::Update],
-        begins_outdated: random.chance(250),
-        ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
-        ..calm_plan(random.between(3, 4))
-    }
-}
-
-pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
+/// Starts callers, which run until they are aborted.
+pub(super) fn start_callers(service: &Rc<Service>, random: &mut Random) -> Vec<JoinHandle<()>> {
     lock(&service.outside).stage.is_flaky = true;
-    let callers =
-        Vec::from_iter((0..3).map(|id| spawn(call(Rc::clone(service), id, random.fork()))));
-    let operator = spawn(Operator::new(service, random.fork()).work_for(STORM));
-    let mut storm = Storm::new(service, random.fork());
-    tokio::select! {
-        biased;
-        () = storm.rage(STORM) => {}
-        () = keep_erasing(Operator::new(service, random.fork())) => {}
+    let start = |tenant| spawn(keep_calling(Rc::clone(service), tenant, random.fork()));
+    (0..TENANTS).map(start).collect()
+}
+
+/// Checks that all runs end, and have done what they believe. The cluster has no faults.
+pub(super) async fn check(service: &Service) {
+    let orders = std::mem::take(&mut service.model.borrow_mut().runs);
+    for (key, order) in &orders {
+        ask(service, async |theatre| start_run(&theatre, key, &order.moves).await).await;
     }
-    tracing::info!(target: "phase", "all faults end");
-    end_all_faults(service);
-    service.level_clocks();
-    let mut orders = Orders::new();
-    for caller in callers {
-        orders.extend(caller.await.expect("a caller comes to an end"));
-    }
-    let mut operator = operator.await.expect("the operator comes to an end");
-    operator.finish().await;
-    await_service(service).await;
-    let successor = match service.plan.ending {
-        Ending::None => {
-            for (key, order) in &orders {
-                ask(service, async |theatre| start_run(&theatre, key, &order.moves).await).await;
-                check_run(service, key, &order.signals).await;
-            }
-            return;
-        }
-        Ending::Restore if service.plan.begins_outdated => {
-            // The upgrade notes ask for a new backup after the update.
-            await_present_rules(service).await;
-            let mut operator = Operator::new(service, random.fork());
-            new_cluster::restore(service, operator.last_backup().await)
-        }
-        Ending::Restore => new_cluster::restore(service, operator.last_backup().await),
-        Ending::Recover => new_cluster::recover(service, None, random),
-    };
-    check_held(&successor, random).await;
-    // After `recover`, the groups may be from different moments, so a run may need an operator.
-    if service.plan.ending == Ending::Restore {
-        ask(&successor, retry_restored_sagas).await;
-        ask(&successor, async |theatre| theatre.scripts.release_all().await).await;
-        // The callers repeat their starts, since the restore has lost some.
-        for (key, order) in &orders {
-            ask(&successor, async |theatre| start_run(&theatre, key, &order.moves).await).await;
-        }
-        for key in orders.keys() {
-            await_diary(&successor, key).await;
-        }
+    for (key, order) in &orders {
+        check_run(service, key, &order.signals).await;
     }
 }
 
-async fn await_present_rules(service: &Service) {
+/// Resumes a new cluster, and ends the runs of the old one.
+pub(super) async fn take_over(service: &Rc<Service>, random: &mut Random) {
+    check_held(service, random).await;
+    let orders = std::mem::take(&mut service.model.borrow_mut().runs);
+    if service.plan.ending == Ending::Recover {
+        // The groups may be from different moments, so a run may be unable to go on.
+        for key in orders.keys() {
+            ask(service, async |theatre| theatre.scripts.at(key).abandon().await).await.ok();
+        }
+        return;
+    }
+    ask(service, retry_restored_sagas).await;
+    ask(service, async |theatre| theatre.scripts.release_all().await).await;
+    // The callers repeat their starts, since the restore has lost some.
+    for (key, order) in &orders {
+        ask(service, async |theatre| start_run(&theatre, key, &order.moves).await).await;
+    }
+    for key in orders.keys() {
+        await_diary(service, key).await;
+    }
+}
+
+/// Waits until the runs follow the present rules. The upgrade notes then ask for a new backup.
+pub(super) async fn finish_update(operator: &mut Operator) {
+    operator.return_to_normal().await;
+    operator.backup = None;
+    let service = &operator.service;
     eventually("the switch of all groups", async || {
         let groups = service.hosts()[0].shared().groups.all();
         for name in groups.keys().filter(|name| name.starts_with(SCRIPTS)) {
@@ -144,13 +119,6 @@ async fn await_present_rules(service: &Service) {
         Ok(())
     })
     .await;
-}
-
-async fn keep_erasing(mut operator: Operator) {
-    loop {
-        sleep(Duration::from_secs(5)).await;
-        erase(&mut operator, None, ErasureScope::default()).await.ok();
-    }
 }
 
 async fn start_run(theatre: &Theatre, key: &str, moves: &[Move]) -> Result {
@@ -167,45 +135,55 @@ async fn retry_restored_sagas(theatre: Theatre) -> Result {
     Ok(())
 }
 
-/// Starts and steers runs for as long as the storm lasts.
-async fn call(service: Rc<Service>, caller: u64, mut random: Random) -> Orders {
-    let mut orders = Orders::new();
-    let until = Instant::now() + STORM;
-    for number in (0..).take_while(|_| Instant::now() < until) {
-        sleep(Duration::from_millis(random.between(20, 500))).await;
-        let Some(host) = service.any_host(&mut random) else { continue };
-        // Each caller is a tenant.
-        let key = format!("{caller}/{}", number / 6);
-        let order = orders.entry(key.clone()).or_insert_with(|| Order {
-            moves: Vec::from_iter((0..6).map(|_| random.pick(&MOVES))),
-            ..Order::default()
-        });
-        let theatre = host.handles.theatre.expect("the plan has workflows");
-        let run = theatre.scripts.at(&key);
-        let choice = if order.is_started || random.chance(200) { random.between(1, 12) } else { 0 };
-        match choice {
-            0 => {
-                order.is_start_sent = true;
-                let moves = order.moves.clone();
-                let start = async move { start_run(&theatre, &key, &moves).await };
-                order.is_started = host.process.run(start).await == Some(Ok(()));
+/// Starts and steers one run after the other.
+async fn keep_calling(service: Rc<Service>, tenant: u64, mut random: Random) {
+    loop {
+        let key = format!("{tenant}/{}", service.model.borrow_mut().new_id());
+        let moves = Vec::from_iter((0..6).map(|_| random.pick(&MOVES)));
+        service.model.borrow_mut().runs.insert(key.clone(), Order { moves, ..Order::default() });
+        for number in 0..CALLS_PER_RUN {
+            sleep(Duration::from_millis(random.between(20, 500))).await;
+            if let Some(host) = service.any_host(&mut random) {
+                call(&service, &host, &key, number, &mut random).await;
             }
-            1 => drop(host.process.run(run.cancel().into_future()).await),
-            2..=4 => drop(host.process.run(run.retry().into_future()).await),
-            5 if service.plan.sharding == Sharding::Range => {
-                drop(split(&service, key, &mut random).await)
-            }
-            _ => match host.process.run(run.signal(NUDGE, number).into_future()).await {
-                Some(Ok(Ok(Receipt::Accepted | Receipt::Kept))) => order.signals.push(number),
-                Some(Ok(Ok(Receipt::Ignored))) => {
-                    let may_be_ignored = order.is_start_sent || service.plan.begins_outdated;
-                    assert!(may_be_ignored, "a signal before the start of {key} is ignored");
-                }
-                Some(_) | None => {}
-            },
         }
     }
-    orders
+}
+
+/// Makes a random call to a run. A signal has the value `number`.
+async fn call(service: &Rc<Service>, host: &Host, key: &str, number: u64, random: &mut Random) {
+    let order = service.model.borrow().runs[key].clone();
+    let update = |change: &dyn Fn(&mut Order)| {
+        change(service.model.borrow_mut().runs.get_mut(key).expect("it was ordered"));
+    };
+    let theatre = host.handles.theatre.clone().expect("the plan has workflows");
+    let run = theatre.scripts.at(key);
+    let choice = if order.is_started || random.chance(200) { random.between(1, 12) } else { 0 };
+    match choice {
+        0 => {
+            update(&|order| order.is_start_sent = true);
+            let key = key.to_owned();
+            let start = async move { start_run(&theatre, &key, &order.moves).await };
+            if host.process.run(start).await == Some(Ok(())) {
+                update(&|order| order.is_started = true);
+            }
+        }
+        1 => drop(host.process.run(run.cancel().into_future()).await),
+        2..=4 => drop(host.process.run(run.retry().into_future()).await),
+        5 if service.plan.sharding == Sharding::Range => {
+            drop(split(service, key.to_owned(), random).await)
+        }
+        _ => match host.process.run(run.signal(NUDGE, number).into_future()).await {
+            Some(Ok(Ok(Receipt::Accepted | Receipt::Kept))) => {
+                update(&|order| order.signals.push(number));
+            }
+            Some(Ok(Ok(Receipt::Ignored))) => {
+                let may_be_ignored = order.is_start_sent || service.plan.begins_outdated;
+                assert!(may_be_ignored, "a signal before the start of {key} is ignored");
+            }
+            Some(_) | None => {}
+        },
+    }
 }
 
 async fn split(service: &Rc<Service>, key: String, random: &mut Random) -> Result {
@@ -274,9 +252,7 @@ async fn check_held(service: &Rc<Service>, random: &mut Random) {
     // The steps since the backup run again, and get other results.
     lock(&service.outside).stage.earlier_results.clear();
     let attempts = lock(&service.outside).stage.attempts;
-    service.level_clocks();
-    await_service(service).await;
-    operator::resume(service, random).await;
+    new_cluster::resume(service, random).await;
     sleep(Duration::from_secs(3)).await;
     assert_eq!(lock(&service.outside).stage.attempts, attempts, "a restored run goes on");
     let count =

@@ -21,6 +21,9 @@ pub(super) const SCRIPTS: &str = "scripts";
 pub(super) const NUDGE: Signal<u64> = Signal::named("nudge");
 const OFFER: Signal<Offer> = Signal::named("offer");
 
+/// This bit keeps the errands of runs apart from those of other callers.
+const OF_A_RUN: u64 = 1 << 40;
+
 #[derive(Serialize, Deserialize, Deterministic)]
 struct Offer {
     cents: u64,
@@ -243,8 +246,9 @@ impl Theatre {
                 }
             }
             Move::Saga => {
-                flow.saga("errand", &self.sagas, Errand { id: earlier }).await?;
-                assert!(lock(&self.outside).errands.contains(&earlier), "the saga has not run");
+                let id = earlier | OF_A_RUN;
+                flow.saga("errand", &self.sagas, Errand { id }).await?;
+                assert!(lock(&self.outside).errands.contains(&id), "the saga has not run");
             }
             Move::Sleep => {
                 let before = flow.time();
