@@ -194,9 +194,8 @@ impl ReplicaHost {
     ) {
         let Some(disk) = &mut self.on_disk else { return };
         let newest_id = disk.newest_snapshot.as_ref().map(Manifest::id);
-        let has_other_snapshot = newest_id.is_some() && newest_id != snapshot_id;
-        if matches!(error, LoadError::Lost(_)) && has_other_snapshot {
-            // A later snapshot has taken the place of the one that the load was given.
+        if matches!(error, LoadError::Lost(_)) && newest_id != snapshot_id {
+            // The snapshot that the load was given has been replaced or removed since.
             return disk.jobs.waiting.push_front(job);
         }
         if let FileJob::Load(_) = job {

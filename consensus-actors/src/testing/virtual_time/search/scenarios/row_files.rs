@@ -16,17 +16,18 @@ use crate::{
     config::{protocols::Protocol, sharding::Sharding},
     group::{calls::call::Call, hosted::Group},
     node::health::{readiness::unready_reason, status::describe_node},
-    storage::snapshots::{SnapshotFailure, SnapshotListener},
+    storage::snapshots::{ArchiveEvent, SnapshotFailure, SnapshotListener},
     testing::virtual_time::{
         faults::Cluster,
         platform::pause_current_thread,
         search::{
             divergence::{groups, send, split},
             meters::{METERS, operation},
-            on_disk::chained_files,
+            on_disk::{chained_files, files_of_rows},
             plan::Plan,
             rest::{eventually, within},
             service::{Service, node_id},
+            timeline::DAMAGE_INJECTED,
         },
     },
 };
@@ -174,6 +175,33 @@ fn foreign_file_is_refused() {
 
         disk.overwrite(&path, 0, &own);
         take_checkpoint(&service, 1).await;
+    });
+}
+
+// Goal: a damaged replica does not blame a snapshot that was removed as needless, and recovers.
+// Method: the archive lists a snapshot when the load begins, and reports its removal right after.
+#[test]
+fn load_outlasts_the_removal_of_its_snapshot() {
+    run(on_disk(Protocol::Raft), async |service, _| {
+        visit(&service, 1).await;
+        take_checkpoint(&service, 1).await;
+        visit(&service, 1).await;
+        take_checkpoint(&service, 3).await;
+        let removed = meters(&service, 3).await.log.status.snapshots().pop().expect("it is taken");
+        tracing::info!(target: "fault", "{DAMAGE_INJECTED} [1]");
+        for file in files_of_rows(&service, 1) {
+            service.machines.disk(1).flip_bits(file, 500);
+        }
+        let group = meters(&service, 1).await;
+        let inform_replica = group.log.replica().clone().on_archive_event();
+        inform_replica(ArchiveEvent::Listed(Some(removed.clone())));
+        inform_replica(ArchiveEvent::Opened(removed.cut.index));
+        inform_replica(ArchiveEvent::Listed(None));
+
+        sleep(Duration::from_secs(1)).await;
+        visit(&service, 2).await;
+        take_checkpoint(&service, 1).await;
+        assert!(!group.log.status.is_stopped());
     });
 }
 
