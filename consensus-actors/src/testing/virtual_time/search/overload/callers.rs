@@ -135,7 +135,9 @@ impl Callers {
             Load::SagaStarts => market.orders.start(Pickup { memo }).await.map(drop),
             Load::WithDatabase => market.book(&key).await,
         };
-        self.ended.borrow_mut().push(Ended { began, took: began.elapsed(), result });
+        let took = began.elapsed();
+        tracing::debug!(target: "caller", "{:?} takes {took:?}: {result:?}", self.load);
+        self.ended.borrow_mut().push(Ended { began, took, result });
     }
 
     /// Runs `work` while so many callers each make one call after the other.
