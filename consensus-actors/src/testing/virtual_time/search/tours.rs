@@ -174,12 +174,17 @@ fn place_order(service: &Service, random: &mut Random) -> Tour {
 
 /// Orders one tour after the other, until it is aborted.
 pub(super) async fn keep_ordering(service: Rc<Service>, mut random: Random) {
+    // A failed start is repeated, or a long outage would leave hundreds for the last check.
+    let mut unanswered = None;
     loop {
         sleep(service.draw_time(100, 1_200, &mut random)).await;
         let Some(host) = service.any_host(&mut random) else { continue };
-        let tour = place_order(&service, &mut random);
+        let tour = unanswered.take().unwrap_or_else(|| place_order(&service, &mut random));
         let id = tour.id;
-        let Ok(run) = host.sagas().start_once(&id.to_string(), tour).await else { continue };
+        let Ok(run) = host.sagas().start_once(&id.to_string(), tour.clone()).await else {
+            unanswered = Some(tour);
+            continue;
+        };
         let started_by = service.model.borrow_mut().new_id();
         update_order(&service, id, |order| order.started_by = Some(started_by));
         if random.chance(200) {
