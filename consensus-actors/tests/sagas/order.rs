@@ -78,6 +78,7 @@ pub(crate) struct PlaceOrder {
     /// How long shipping takes, in milliseconds.
     pub(crate) lasts: u64,
     /// Shipping goes on only once the services are healed.
+    #[serde(default, skip_serializing_if = "consensus_actors::is_default")]
     pub(crate) awaits_healing: bool,
     /// Shipping is refused.
     pub(crate) refused: bool,

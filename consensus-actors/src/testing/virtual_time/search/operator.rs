@@ -23,7 +23,7 @@ use crate::{
     answers::{Change, RegionRow},
     config::sharding::Sharding,
     node::{
-        Shared,
+        self, Shared,
         data_directory::seed::format::{Part, Reader, Writer},
         health::{open_transactions::open_transactions, overview::overview},
         operations::{

@@ -26,7 +26,7 @@ use crate::{
     node::{
         Shared,
         directory::members::known_members,
-        erasure::{ErasureScope, advance},
+        operations::erasure::{ErasureScope, advance},
         regions::splitting::split_region,
     },
     surroundings::DiskPath,
