@@ -566,12 +566,11 @@ impl ReplicaHost {
                     self.snapshots.last_digest = Some(report);
                 }
                 Effect::ComputeDigest => self.compute_digest(),
-                Effect::TakeSnapshot(cut) if self.on_disk.is_some() => self.take_checkpoint(*cut),
                 Effect::SkipSnapshot if self.on_disk.is_some() => self.answer_without_checkpoint(),
                 Effect::RestoreSnapshot(id) if self.on_disk.is_some() => self.load_rows(id.index),
                 Effect::DiscardState if self.on_disk.is_some() => self.discard_rows(),
                 Effect::ReadFailed(failure) => self.on_read_failed(&failure),
-                Effect::TakeSnapshot(cut) => self.take_snapshot(*cut),
+                Effect::TakeSnapshot(cut) => self.on_snapshot_ordered(*cut),
                 Effect::SkipSnapshot => self.skip_snapshot(),
                 Effect::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot),
                 Effect::DiscardState | Effect::FetchState => self.report_to_protocol(Report::Lost),

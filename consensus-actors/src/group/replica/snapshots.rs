@@ -45,6 +45,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 pub(super) struct Snapshots {
     /// Callers that wait for a durable snapshot, each at an index or later.
     waiters: Vec<(Index, oneshot::Sender<Result<Saved>>)>,
+    /// Whether the protocol has yet to order the snapshot for which they wait.
+    is_order_missing: bool,
     standby: Option<Standby>,
     /// About how much memory the log after the last snapshot takes.
     pub(super) log_bytes: u64,
@@ -173,7 +175,13 @@ impl ReplicaHost {
             return drop(waiter.send(Err(Error::new(Code::Starting, message))));
         }
         self.snapshots.waiters.push((applied, waiter));
+        self.snapshots.is_order_missing = true;
         self.ask_for_snapshot();
+    }
+
+    /// Returns whether a caller waits for a snapshot that has not begun.
+    pub(crate) fn awaits_snapshot_order(&self) -> bool {
+        self.snapshots.has_waiters() && self.snapshots.is_order_missing
     }
 
     pub(super) fn shorten_idle_log(&self) {
@@ -182,6 +190,11 @@ impl ReplicaHost {
         {
             self.ask_for_snapshot();
         }
+    }
+
+    pub(super) fn on_snapshot_ordered(&mut self, cut: Cut) {
+        self.snapshots.is_order_missing = false;
+        if self.on_disk.is_some() { self.take_checkpoint(cut) } else { self.take_snapshot(cut) }
     }
 
     pub(super) fn take_snapshot(&mut self, cut: Cut) {
@@ -290,7 +303,8 @@ impl ReplicaHost {
                 }
             }
         }
-        if !self.snapshots.waiters.is_empty() {
+        if self.snapshots.has_waiters() {
+            self.snapshots.is_order_missing = true;
             self.ask_for_snapshot();
         }
     }

@@ -17,7 +17,8 @@ use crate::{
     storage::journal::Records,
 };
 
-/// The pause before a group that could not hand over its leadership tries again.
+/// The pause before a group that could not hand over its leadership tries again, and between two
+/// looks at its quorum.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The pause between two looks at a replica whose group is about to confirm its results.
@@ -83,11 +84,11 @@ async fn close(group: &Group, until: Instant) {
 async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
     shared.is_saving.store(true, Ordering::Release);
     let saved_by = Instant::now() + SAVE_TIME_MAX;
-    let saves =
-        Vec::from_iter(groups.iter().map(|group| runtime::spawn(save_state(Arc::clone(group)))));
-    for (group, save) in groups.iter().zip(saves) {
-        let saved = timeout_at(saved_by, group.log.status.unless_hanging(save)).await;
-        if !matches!(saved, Ok(Some(Ok(true)))) {
+    let saves = groups.iter().map(|group| {
+        timeout_at(saved_by, group.log.status.unless_hanging(save_state(shared, group)))
+    });
+    for (group, saved) in groups.iter().zip(runtime::join_all(saves).await) {
+        if !matches!(saved, Ok(Some(true))) {
             tracing::warn!(
                 node = %shared.id, group = %group.name,
                 "the last snapshot has failed; another build of the program must fetch the state \
@@ -99,12 +100,38 @@ async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
 }
 
 /// Returns false if the group needs a snapshot, and that has failed.
-async fn save_state(group: Arc<Group>) -> bool {
+async fn save_state(shared: &Shared, group: &Group) -> bool {
     let is_needed = group.ask_replica(|host| {
         host.close();
         host.has_unsaved_commands()
     });
-    is_needed.await != Some(true) || group.take_snapshot().await.is_ok()
+    if is_needed.await != Some(true) {
+        return true;
+    }
+    // Under these protocols, a snapshot begins with an entry that a quorum must commit.
+    let needs_quorum = group.protocol.is_byzantine() || group.protocol.is_leaderless();
+    tokio::select! {
+        biased;
+        saved = group.take_snapshot() => saved.is_ok(),
+        () = lose_quorum_before_snapshot(shared, group), if needs_quorum => false,
+    }
+}
+
+/// Returns once a requested snapshot has not begun, and too few voters are left to begin it.
+async fn lose_quorum_before_snapshot(shared: &Shared, group: &Group) {
+    loop {
+        sleep(RETRY_PAUSE).await;
+        let status = group.status();
+        let voters = status.membership.voters();
+        let keys = group.log.status.epoch_keys();
+        let quorum = keys.map_or_else(|| voters.majority(), |keys| keys.keyring().quorum());
+        let up_count = voters.voters().filter(|voter| shared.identity.is_up(*voter)).count();
+        if up_count < quorum
+            && group.ask_replica(|host| host.awaits_snapshot_order()).await != Some(false)
+        {
+            return;
+        }
+    }
 }
 
 /// Hands over the leadership of a group, unless this node does not lead it or no other node can.

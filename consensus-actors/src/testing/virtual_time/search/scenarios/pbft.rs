@@ -93,6 +93,22 @@ fn restart_leaves_a_file_without_a_quorum() {
     on_four_nodes(async |service| assert!(restart_with_other_file(&service, &[1, 2]).await));
 }
 
+// Goal: a node does not wait for a last snapshot that no quorum is left to order.
+#[test]
+fn shutdown_without_a_quorum_is_quick() {
+    for (protocol, nodes) in [(Protocol::Pbft, 4), (Protocol::EPaxos, 3)] {
+        run(Plan { protocol, ..Plan::lean(nodes) }, async move |service, _| {
+            add_name(&service.running(1), 1).await;
+            service.give_up(2);
+            service.give_up(3);
+            let began = tokio::time::Instant::now();
+            service.reconfigure(1, |_| {}).await;
+            let took = began.elapsed();
+            assert!(took < Duration::from_secs(15), "{protocol:?}: the shutdown takes {took:?}");
+        });
+    }
+}
+
 /// Writes the keys of a client into a folder, and gives its public key to all nodes. Returns the
 /// file with its secret key.
 async fn add_client(service: &Service, folder: &Path) -> PathBuf {
