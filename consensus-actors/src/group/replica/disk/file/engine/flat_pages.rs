@@ -1,4 +1,4 @@
-//! Format 1, which a node writes as long as it may go back to release 0.1.3.
+//! Format 1, in which release 0.1.3 has written its files. They keep it until they are rewritten.
 //!
 //! ```text
 //! file     extent, extent, ..
