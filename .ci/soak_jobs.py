@@ -88,7 +88,7 @@ def quick_tests(name: str) -> str:
 
 SEARCHES = [
     Search("effects", "EFFECT_SEEDS", quick_tests("effects::random::"), seeds=10_000, seeds_per_job=2000),
-    Search("rows", "ROW_SEEDS", quick_tests("rows::"), seeds=100, seeds_per_job=100),
+    Search("rows", "ROW_SEEDS", quick_tests("disk::file::"), seeds=100, seeds_per_job=100),
     Search("directory", "DIRECTORY_SEEDS", quick_tests("directory::"), seeds=10_000, seeds_per_job=2000),
     Search("regions", "REGION_SEEDS", quick_tests("regions_move_under"), seeds=10_000, seeds_per_job=1000),
     Search("commit", "ATOMIC_COMMIT_SEEDS", quick_tests("is_atomic_and_ends"), seeds=100_000, seeds_per_job=100_000),

@@ -8,8 +8,9 @@ use consensus_core::{
     Time,
     saga::{
         Admission, Age, Answer, AppendError, AttemptOutcome, Barrier, Call, Class, Contradiction,
-        CoordinatorId, Effect, EffectKey, Entry, Epoch, Event, Graph, Ledger, Op, Order,
-        OrderError, Place, Request, Retry, Saga, SagaId, Seq, Standing, Step, StepId, Verdict,
+        CoordinatorId, Direction, Effect, EffectKey, Entry, Epoch, Event, Graph, Ledger, Op, Order,
+        OrderError, Place, Record, Request, Retry, Saga, SagaId, Seq, Standing, Step, StepId,
+        Verdict,
     },
 };
 
@@ -112,10 +113,21 @@ impl Harness {
         for effect in out {
             match effect {
                 Effect::Append(entry) => self.appends.push(entry),
-                Effect::Call(call) => self.calls.push(call),
+                Effect::Call(call) => {
+                    self.check_request(call.key);
+                    self.calls.push(call);
+                }
                 Effect::Ended(verdict) => self.verdict = Some(verdict),
             }
         }
+    }
+
+    /// Asserts that a request has a durable intent, and that a saga on its way back begins no step.
+    fn check_request(&self, key: EffectKey) {
+        let is_intent = |entry: &Entry| entry.record == Record::Intended(key.step);
+        assert!(self.ledger.log(ID).iter().any(is_intent), "{key} is requested without an intent");
+        let is_back = matches!(self.saga.state().course, Direction::Back(_));
+        assert!(!is_back || key.op == Op::Undo, "{key} is requested while the saga is undone");
     }
 
     pub(crate) fn step(&mut self, event: Event) {

@@ -6,3 +6,4 @@ mod nested_sagas;
 mod operators;
 mod outcomes;
 mod participants;
+mod random_graphs;
