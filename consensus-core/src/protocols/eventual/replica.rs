@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+#[cfg(feature = "mutants")]
 use super::wrong;
 use super::{
     anti_entropy::Pull,
@@ -27,8 +28,6 @@ use super::{
     watching::Watches,
     writing::Writes,
 };
-#[cfg(feature = "mutants")]
-use crate::state::replica::Versions;
 use crate::{
     base::{
         bug_switch::mutant,
@@ -43,6 +42,7 @@ use crate::{
     state::{
         dot::{ClosedWriters, Context, Dot, VersionVector},
         index::Indexes,
+        replica::Versions,
     },
 };
 

@@ -48,6 +48,7 @@ pub struct RemoteClient {
     waiting: VecDeque<Attempted>,
     in_flight: Option<PendingRequest>,
     sends: u32,
+    #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
     bugs: Bugs<Mutant>,
 }
 

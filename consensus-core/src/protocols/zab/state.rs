@@ -45,6 +45,7 @@ pub struct State {
     route: Option<NodeId>,
     /// The transfers that are done when the successor serves, or when this node gives it up.
     transfers: Vec<Ticket>,
+    #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
     bugs: Bugs<Mutant>,
 }
 
@@ -95,6 +96,7 @@ impl State {
         (self.round, self.route, &self.transfers).hash(out);
     }
 
+    #[cfg(feature = "mutants")]
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.bugs.has(mutant)
     }

@@ -32,13 +32,11 @@ use super::{
 };
 use crate::{
     base::{
-        bug_switch::Bugs,
         codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u8, take_u64, take_u128},
         time::WallTime,
     },
     state::{
         items::EXAMINED_MAX,
-        mutant::Mutant,
         reply::{put_reply, take_reply},
         request::{split_key, unquoted},
         rows::Rows,
@@ -93,7 +91,6 @@ pub(super) struct Keys {
     /// The long replies that are still kept, by the numbers of their records, and their length.
     long_replies: BTreeMap<u64, Bytes>,
     long_bytes: usize,
-    pub(super) bugs: Bugs<Mutant>,
 }
 
 impl Keys {
@@ -477,7 +474,6 @@ impl Keys {
             log: KeyTable::Disk(Box::new(KeyRows::new(rows, summary))),
             long_bytes: long_replies.values().map(Bytes::len).sum(),
             long_replies,
-            bugs: Bugs::default(),
         }
     }
 

@@ -342,7 +342,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
         self.bugs = bugs;
         self.sessions.bugs = bugs;
-        self.tables.keys.bugs = bugs;
     }
 
     /// Returns the type of the state machine.
