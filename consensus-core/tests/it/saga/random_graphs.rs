@@ -56,7 +56,7 @@ fn advance(harness: &mut Harness, random: &mut ChaCha8Rng) -> bool {
 }
 
 /// Asserts that each step was done after those that it waits for, and was undone before them.
-fn check_order(harness: &Harness) {
+fn check_order(harness: &Harness, seed: u64) {
     let place = |prefix: &str, id: StepId| {
         let operation = format!("{prefix}{}", harness.graph.step(id).unwrap().name);
         harness.done.iter().position(|done| *done == operation)
@@ -64,10 +64,10 @@ fn check_order(harness: &Harness) {
     for (later, _) in harness.graph.steps().filter(|(id, _)| place("", *id).is_some()) {
         for earlier in harness.graph.before(later) {
             let is_done_first = place("", earlier).is_some_and(|at| Some(at) < place("", later));
-            assert!(is_done_first, "{:?}", harness.done);
+            assert!(is_done_first, "seed {seed}: {:?}", harness.done);
             let is_undone_last = place("undo ", earlier)
                 .is_none_or(|at| place("undo ", later).is_some_and(|before| before < at));
-            assert!(is_undone_last, "{:?}", harness.done);
+            assert!(is_undone_last, "seed {seed}: {:?}", harness.done);
         }
     }
 }
@@ -77,22 +77,21 @@ fn check_order(harness: &Harness) {
 fn sagas_of_any_shape_end_whole() {
     let (mut completed, mut compensated) = (0, 0);
     for seed in 0..2_000 {
-        println!("seed {seed}");
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let deadline = (below(random, 4) == 0).then_some(Duration::from_millis(100));
         let mut harness = Harness::begin(graph_within(&draw_graph(random), deadline));
         let has_stopped = (0..10_000).any(|_| !advance(&mut harness, random));
-        assert!(has_stopped, "it goes on without end");
+        assert!(has_stopped, "seed {seed} goes on without end");
         match harness.verdict {
             Some(Verdict::Completed) => completed += 1,
             Some(_) => compensated += 1,
             None => {
-                assert!(!harness.stuck().is_empty(), "it has stopped, and is not stuck");
+                assert!(!harness.stuck().is_empty(), "seed {seed} has stopped, and is not stuck");
                 continue;
             }
         }
         harness.check_whole();
-        check_order(&harness);
+        check_order(&harness, seed);
     }
     assert!(completed > 500 && compensated > 500, "{completed} and {compensated}");
 }
