@@ -49,7 +49,7 @@ impl<C, R> Server<C, R> {
         if leader.is_none() || !self.trusts_peers() {
             return;
         }
-        let paused = self.waiting.take(|_| true);
+        let paused = self.waiting.take_all();
         self.refuse(now, paused, &SubmitError::NotLeader { leader }, out);
         // Only this replica can tell whether it has caught up.
         let catch_up = self.reads.catch_up_ticket();

@@ -14,9 +14,9 @@ use crate::{
     state::replica::{EnvelopeRef, GroupCommand, Rejection},
 };
 
-/// The pauses that are in force.
+/// The reasons to wait that are in force.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Pauses {
+struct Holds {
     /// A worker has the state, for a snapshot.
     loan: bool,
     repair: bool,
@@ -24,22 +24,20 @@ struct Pauses {
     hand_over: bool,
 }
 
-/// Why an entry waits.
+/// How long an entry may wait.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
-    Loan,
-    Repair,
-    Backup,
-    /// Its key is moving. The move may wait for a transaction, so the entry's wait has a limit.
-    HandOver,
+enum Wait {
+    UntilPauseEnds,
+    /// Its key is moving, and the move may itself wait for a transaction.
+    Limited,
 }
 
 #[derive(Default)]
 pub(super) struct Waiting {
     /// Oldest first.
-    entries: Vec<(Reason, Submission)>,
-    /// The pauses under which these entries were found to wait.
-    pauses: Pauses,
+    entries: Vec<(Wait, Submission)>,
+    /// The holds under which these entries were found to wait.
+    holds: Holds,
     /// Since when an entry has waited for a hand-over.
     held_since: Option<Time>,
 }
@@ -50,20 +48,17 @@ impl Waiting {
         self.entries.is_empty()
     }
 
-    /// Removes the entries whose reason fits, and returns their tickets.
-    pub(super) fn take(&mut self, fits: impl Fn(Reason) -> bool) -> Vec<Ticket> {
-        if fits(Reason::HandOver) {
-            self.held_since = None;
-        }
-        let taken = self.entries.extract_if(.., |(reason, _)| fits(*reason));
-        taken.map(|(_, entry)| entry.ticket).collect()
+    /// Removes all entries, and returns their tickets.
+    pub(super) fn take_all(&mut self) -> Vec<Ticket> {
+        self.held_since = None;
+        self.entries.drain(..).map(|(_, entry)| entry.ticket).collect()
     }
 }
 
 impl<C, R> Server<C, R> {
     #[inline]
-    fn pauses(&self, now: Now<'_>) -> Pauses {
-        Pauses {
+    fn holds(&self, now: Now<'_>) -> Holds {
+        Holds {
             loan: self.is_lent(),
             repair: self.held_until.is_some(),
             backup: now.node.is_paused(),
@@ -71,23 +66,23 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Returns the pause for which an entry must wait, if any.
-    fn reason_to_wait(&self, pauses: Pauses, entry: &Bytes) -> Option<Reason> {
-        if pauses.loan {
-            return Some(Reason::Loan);
+    /// Returns how an entry must wait, if it must.
+    fn wait_of(&self, holds: Holds, entry: &Bytes) -> Option<Wait> {
+        if holds.loan {
+            return Some(Wait::UntilPauseEnds);
         }
         // A repair or a hand-over may need the session that an entry opens.
         EnvelopeRef::command(entry)?;
-        if pauses.repair && !GroupCommand::is_repair(entry) {
-            return Some(Reason::Repair);
+        if holds.repair && !GroupCommand::is_repair(entry) {
+            return Some(Wait::UntilPauseEnds);
         }
         // Transactions that have begun continue, so that they end.
-        if pauses.backup
+        if holds.backup
             && matches!(GroupCommand::in_entry(entry), None | Some(GroupCommand::Effect(_)))
         {
-            return Some(Reason::Backup);
+            return Some(Wait::UntilPauseEnds);
         }
-        (pauses.hand_over && self.replica.must_hold(entry)).then_some(Reason::HandOver)
+        (holds.hand_over && self.replica.must_hold(entry)).then_some(Wait::Limited)
     }
 
     /// Returns an entry if it may go on, and otherwise lets it wait.
@@ -98,24 +93,24 @@ impl<C, R> Server<C, R> {
         entry: Submission,
         out: &mut Effects<C, R>,
     ) -> Option<Submission> {
-        let pauses = self.pauses(now);
+        let holds = self.holds(now);
         // The entries whose pause has just ended go first.
-        self.admit_waiting(now, pauses, out);
-        if pauses == Pauses::default() {
+        self.admit_waiting(now, holds, out);
+        if holds == Holds::default() {
             return Some(entry);
         }
-        let Some(reason) = self.reason_to_wait(pauses, &entry.command) else { return Some(entry) };
-        if reason == Reason::HandOver {
+        let Some(wait) = self.wait_of(holds, &entry.command) else { return Some(entry) };
+        if wait == Wait::Limited {
             self.waiting.held_since.get_or_insert(now.time);
         }
-        self.waiting.entries.push((reason, entry));
+        self.waiting.entries.push((wait, entry));
         None
     }
 
     /// Admits the waiting entries again, in order, if a pause has begun or ended.
     #[inline]
-    fn admit_waiting(&mut self, now: Now<'_>, pauses: Pauses, out: &mut Effects<C, R>) {
-        if mem::replace(&mut self.waiting.pauses, pauses) == pauses {
+    fn admit_waiting(&mut self, now: Now<'_>, holds: Holds, out: &mut Effects<C, R>) {
+        if mem::replace(&mut self.waiting.holds, holds) == holds {
             return;
         }
         self.waiting.held_since = None;
@@ -131,11 +126,13 @@ impl<C, R> Server<C, R> {
         if self.waiting.is_empty() {
             return;
         }
-        self.admit_waiting(now, self.pauses(now), out);
+        self.admit_waiting(now, self.holds(now), out);
         let wait_max = self.config.timeouts.retry_after / 2;
         if self.waiting.held_since.is_some_and(|since| now.time.since(since) >= wait_max) {
-            // The younger ones are refused too. They would otherwise pass the older ones' repeats.
-            for ticket in self.waiting.take(|reason| reason == Reason::HandOver) {
+            self.waiting.held_since = None;
+            // The younger ones are refused too, since they cannot run before the older ones.
+            let limited = self.waiting.entries.extract_if(.., |(wait, _)| *wait == Wait::Limited);
+            for ticket in Vec::from_iter(limited.map(|(_, entry)| entry.ticket)) {
                 self.reply(now, ticket, Err(Rejection::Locked), out);
             }
         }
