@@ -61,6 +61,12 @@ def answers(nodes: list[Node], asks: list[dict]) -> list[dict]:
     return [node.get(ask["path"], ask.get("body"), headers=PATIENT | ask.get("headers", {})) for ask, node in pairs]
 
 
+def former_files_of_rows(node: Node) -> list[Path]:
+    """Returns a node's files of rows that do not have format 2."""
+    files = Path(node.settings["data"]).glob("rows/*/rows.redb")
+    return [path for path in files if not path.read_bytes().startswith(b"CXROWS02")]
+
+
 class Released(Case):
     def test_every_cluster_opens(self) -> None:
         records = sorted(set(RELEASED.glob("*/*.json")) - {ORDERS})
@@ -118,6 +124,8 @@ class Released(Case):
         for node in nodes:
             path = f"/v1/groups/{command.split('/')[0]}/snapshots"
             eventually(lambda node=node, path=path: node.request(path, method="POST")[0] == 200)
+        # A running node converts its files of rows from format 1.
+        eventually(lambda: not any(former_files_of_rows(node) for node in nodes))
         kill(nodes)
         self.assertEqual(answers(start(nodes), asks), after)
         kill(nodes)

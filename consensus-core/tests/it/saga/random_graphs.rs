@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_core::saga::{AttemptOutcome, Class, Op, StepId, Verdict};
+use consensus_core::saga::{
+    AttemptOutcome, Class, Direction, Op, Order, OrderError, StepId, Verdict,
+};
 use rand_chacha::{
     ChaCha8Rng,
     rand_core::{Rng, SeedableRng},
@@ -94,4 +96,64 @@ fn sagas_of_any_shape_end_whole() {
         check_order(&harness, seed);
     }
     assert!(completed > 500 && compensated > 500, "{completed} and {compensated}");
+}
+
+/// Does the work of a stuck step by hand, and tells the saga to skip it.
+fn skip_by_hand(harness: &mut Harness, name: &str) -> Result<(), OrderError> {
+    let step = harness.id(name);
+    let (done, _) = harness.effect(name);
+    let is_back = matches!(harness.saga.state().course, Direction::Back(_));
+    harness.order(Order::Skip(step))?;
+    match is_back {
+        true => harness.effects.insert((step, Op::Undo), done),
+        false => harness.effects.insert((step, Op::Action), 1),
+    };
+    Ok(())
+}
+
+// Goal: an operator can end any saga, at any moment. It is whole unless it was abandoned, and an
+// abandoned one makes no further request, also under a new executor.
+#[test]
+fn orders_at_any_moment_end_a_saga() {
+    let (mut skipped, mut abandoned) = (0, 0);
+    for seed in 0..2_000 {
+        let random = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut harness = Harness::begin(graph_within(&draw_graph(random), None));
+        // A service that never answers makes its step stuck.
+        let silent = ["undo s0", "undo s1", "last"][below(random, 3)];
+        for _ in 0..10_000 {
+            if harness.verdict.is_some() {
+                break;
+            }
+            match below(random, 150) {
+                0 => harness.order(Order::Abandon).unwrap_or_default(),
+                1..4 => harness.order(Order::Cancel).unwrap_or_default(),
+                _ if harness.requests().iter().any(|request| request == silent) => {
+                    harness.lose(silent)
+                }
+                _ if advance(&mut harness, random) => {}
+                _ => {
+                    let stuck = harness.stuck().first().map(|name| name.to_string());
+                    let stuck = stuck.unwrap_or_else(|| panic!("seed {seed} has stopped"));
+                    match skip_by_hand(&mut harness, &stuck) {
+                        Ok(()) => skipped += 1,
+                        Err(_) => harness.order(Order::Abandon).expect("it has not ended"),
+                    }
+                }
+            }
+        }
+        if harness.verdict != Some(Verdict::Abandoned) {
+            harness.check_whole();
+            continue;
+        }
+        abandoned += 1;
+        harness.calls.clear();
+        harness.tick(Duration::from_secs(3_600));
+        assert!(harness.calls.is_empty(), "seed {seed} goes on after it was abandoned");
+        harness.crash().expect("the log makes sense");
+        harness.append();
+        harness.tick(Duration::from_secs(3_600));
+        assert!(harness.calls.is_empty(), "seed {seed} goes on under a new executor");
+    }
+    assert!(skipped > 100 && abandoned > 100, "{skipped} and {abandoned}");
 }
