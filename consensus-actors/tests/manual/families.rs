@@ -1,4 +1,4 @@
-//! The snippets of `docs/families.md`, `docs/sharding.md` and `docs/idempotency.md`.
+//! The snippets of `docs/concepts.md`, `docs/families.md`, `docs/sharding.md` and `docs/idempotency.md`.
 
 use consensus_actors::{Family, Result, Sharding, prelude::*};
 
@@ -26,6 +26,12 @@ async fn host(node: Node) -> Result {
     let bank = node.family::<Account>("bank").await?;
     bank.at("alice").deposit(30).await?;
     Ok(())
+}
+
+async fn without_waiting(bank: Family<Account>) {
+    let first = bank.at("alice").deposit(30).into_future();
+    let second = bank.at("alice").deposit(70).into_future();
+    let (first, second) = tokio::join!(first, second);
 }
 
 async fn list(bank: Family<Account>) -> Result {

@@ -5,7 +5,7 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, call::Call};
+use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, Terms, call::Call};
 use crate::{
     base::time::{Time, WallTime},
     contract::error::SubmitError,
@@ -25,8 +25,7 @@ pub(super) struct OpenBatch<W> {
     /// The idempotency keys of the first commands, as [`Batch::encode_with_keys`] takes them.
     keys: Vec<Bytes>,
     pub(super) callers: Vec<W>,
-    created_at: WallTime,
-    deadline: Time,
+    terms: Terms,
 }
 
 impl<W> Default for OpenBatch<W> {
@@ -35,15 +34,14 @@ impl<W> Default for OpenBatch<W> {
             commands: Vec::new(),
             keys: Vec::new(),
             callers: Vec::new(),
-            created_at: WallTime::default(),
-            deadline: Time::ZERO,
+            terms: Terms::new(WallTime::default(), Time::ZERO),
         }
     }
 }
 
 impl<W> Client<W> {
     /// Starts a command as [`Client::call`] does. It shares a request with the commands before and
-    /// after it that have the same deadline. Their effects have the same [`CallId`].
+    /// after it that have the same terms. Their effects have the same [`CallId`].
     ///
     /// Use it only if the group [knows batches](crate::replica::Replica::knows_batches), and for a
     /// command that [may be in one](crate::StateMachine::may_batch).
@@ -55,20 +53,20 @@ impl<W> Client<W> {
         &mut self,
         command: Bytes,
         caller: W,
-        created_at: WallTime,
-        deadline: Time,
+        terms: Terms,
     ) -> Result<(), (CallError, W)> {
         if command.len() > BATCH_COMMAND_BYTES_MAX {
-            return self.call(Ask::Command(command), caller, created_at, deadline).map(drop);
+            return self.call(Ask::Command(command), caller, terms).map(drop);
         }
         if let Err(busy) = self.check_room() {
             return Err((busy, caller));
         }
-        if self.batch.deadline != deadline || self.batch.callers.len() == BATCH_COMMANDS_MAX {
+        let has_same_terms = self.batch.terms.deadline == terms.deadline
+            && self.batch.terms.is_from_sink == terms.is_from_sink;
+        if !has_same_terms || self.batch.callers.len() == BATCH_COMMANDS_MAX {
             self.close_batch();
         }
-        self.batch.created_at = created_at;
-        self.batch.deadline = deadline;
+        self.batch.terms = terms;
         self.batch.commands.push(command);
         self.batch.callers.push(caller);
         Ok(())
@@ -80,13 +78,12 @@ impl<W> Client<W> {
         key: Bytes,
         command: Bytes,
         caller: W,
-        created_at: WallTime,
-        deadline: Time,
+        terms: Terms,
     ) -> Result<(), (CallError, W)> {
         if command.len() > BATCH_COMMAND_BYTES_MAX || !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-            return self.call(Ask::Keyed { key, command }, caller, created_at, deadline).map(drop);
+            return self.call(Ask::Keyed { key, command }, caller, terms).map(drop);
         }
-        self.call_in_batch(command, caller, created_at, deadline)?;
+        self.call_in_batch(command, caller, terms)?;
         self.batch.keys.resize(self.batch.commands.len() - 1, Bytes::new());
         self.batch.keys.push(key);
         Ok(())
@@ -94,7 +91,7 @@ impl<W> Client<W> {
 
     /// Makes one call of the collected commands. A single command is sent as it is.
     pub(super) fn close_batch(&mut self) {
-        let OpenBatch { commands, keys, callers, created_at, deadline } = &mut self.batch;
+        let OpenBatch { commands, keys, callers, terms } = &mut self.batch;
         let Some(last) = callers.pop() else { return };
         let (ask, earlier_callers) = match commands.len() {
             1 => (ask(keys.pop(), commands.swap_remove(0)), Vec::new()),
@@ -106,8 +103,8 @@ impl<W> Client<W> {
         commands.clear();
         keys.clear();
         self.earlier_callers += earlier_callers.len();
-        let call = Call::new(Some(ask), Some(last), *created_at, Some(*deadline));
-        self.start(Call { earlier_callers, ..call });
+        let call = Call::new(ask, last, *terms);
+        self.start(Call { earlier_callers, ..call }, None);
     }
 
     /// Ends the call of a batch. The commands that were certainly not executed become single calls.
@@ -117,11 +114,18 @@ impl<W> Client<W> {
         result: Result<Answered, CallError>,
         out: &mut Vec<ClientEffect<W>>,
     ) {
+        let Some(call) = self.calls.get(id) else { return };
+        let is_cut = |answered: &Answered| answered.reply.first() != Some(&call.batch_length());
+        if result.as_ref().is_ok_and(is_cut) {
+            self.take_off_course(id);
+        }
         let Some(call) = self.calls.get_mut(id) else { return };
+        let rank = call.place.rank;
         let earlier = mem::take(&mut call.earlier_callers);
         let batch = call.command();
-        let created_at = call.created_at;
-        let deadline = call.deadline;
+        let deadline = call.deadline.expect("a batch has callers");
+        let terms =
+            Terms { created_at: call.created_at, deadline, is_from_sink: call.is_from_sink };
         self.earlier_callers -= earlier.len();
         let mut callers = earlier.into_iter().chain(self.remove_call(id));
         let before = out.len();
@@ -135,18 +139,18 @@ impl<W> Client<W> {
             }
             // The reason may concern only one of the commands.
             Err(
-                CallError::Rejected(Rejection::Malformed)
+                CallError::Rejected(Rejection::Malformed | Rejection::OutOfTurn)
                 | CallError::Refused(SubmitError::Forbidden | SubmitError::TooManyKeys { .. }),
             ) => {}
             Err(error) => out.extend(std::iter::repeat(Err(error)).zip(&mut callers).map(finish)),
         }
         let Some(next) = callers.next() else { return };
         let commands = Batch::in_command(&batch).expect("the call was made of a batch");
-        let rest =
-            commands.with_keys().skip(out.len() - before).zip([next].into_iter().chain(callers));
-        for ((key, command), caller) in rest {
+        let rest = commands.with_keys().enumerate().skip(out.len() - before);
+        for ((position, (key, command)), caller) in rest.zip([next].into_iter().chain(callers)) {
             let ask = ask(key.map(|key| batch.slice_ref(key)), batch.slice_ref(command));
-            self.start(Call::new(Some(ask), Some(caller), created_at, deadline));
+            let call = Call::new(ask, caller, terms);
+            self.start(call, Some(rank.in_batch(position)));
         }
     }
 }

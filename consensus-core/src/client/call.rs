@@ -4,14 +4,16 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Admin, Attempt, CallError, Request};
+use super::{Admin, Attempt, CallError, Request, order::Place};
 use crate::{
     base::{
         codec::Encode,
         time::{Time, WallTime},
     },
     contract::{error::Outcome, membership::voters::NodeId, read::ReadLevel},
-    state::replica::{BodyRef, EnvelopeRef, GroupCommand, RequestId, SessionId},
+    state::replica::{
+        BodyRef, EnvelopeRef, GroupCommand, Numbered, Predecessors, RequestId, SessionId,
+    },
 };
 
 /// The request of a caller.
@@ -38,6 +40,25 @@ pub enum Ask {
     Admin(Admin),
 }
 
+/// The terms of a call. Commands share a batch only if they have the same deadline and sender.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// When the call was made.
+    pub created_at: WallTime,
+    /// When it ends at the latest.
+    pub deadline: Time,
+    /// Whether the handler of a sink makes it. A full outbox waits for such calls, so they count as
+    /// those of another sender.
+    pub is_from_sink: bool,
+}
+
+impl Terms {
+    /// Returns the terms of a call that no sink makes.
+    pub fn new(created_at: WallTime, deadline: Time) -> Self {
+        Self { created_at, deadline, is_from_sink: false }
+    }
+}
+
 /// A call in flight, and its caller.
 #[derive(Clone, Debug)]
 pub(super) struct Call<W> {
@@ -53,6 +74,9 @@ pub(super) struct Call<W> {
     /// The encoded entry for the log, once it exists. It then contains the command, and `ask` does
     /// not.
     pub(super) envelope: Option<Bytes>,
+    /// Whether `envelope` names predecessors.
+    pub(super) names_predecessors: bool,
+    pub(super) place: Place,
     /// Attempts that may have reached a log, or may still do so.
     pub(super) open: OpenAttempts,
     pub(super) sent: u32,
@@ -117,20 +141,28 @@ impl OpenAttempts {
 
 impl<W> Call<W> {
     /// Creates a call that can be sent at once.
-    pub(super) fn new(
-        ask: Option<Ask>,
-        caller: Option<W>,
-        created_at: WallTime,
-        deadline: Option<Time>,
-    ) -> Self {
+    pub(super) fn new(ask: Ask, caller: W, terms: Terms) -> Self {
         Self {
-            ask,
-            caller,
+            ask: Some(ask),
+            caller: Some(caller),
+            deadline: Some(terms.deadline),
+            is_from_sink: terms.is_from_sink,
+            ..Self::opening_session(terms.created_at)
+        }
+    }
+
+    /// Creates the client's own call.
+    pub(super) fn opening_session(created_at: WallTime) -> Self {
+        Self {
+            ask: None,
+            caller: None,
             earlier_callers: Vec::new(),
             created_at,
-            deadline,
+            deadline: None,
             identity: None,
             envelope: None,
+            names_predecessors: false,
+            place: Place::default(),
             open: OpenAttempts::default(),
             sent: 0,
             first_target: None,
@@ -145,47 +177,69 @@ impl<W> Call<W> {
 
     /// Returns whether it is a command that still needs a number in the session.
     pub(super) fn needs_session(&self) -> bool {
-        self.envelope.is_none() && matches!(self.ask, Some(Ask::Command(_)))
+        self.identity.is_none() && matches!(self.ask, Some(Ask::Command(_)))
     }
 
-    /// Returns the size of the envelope that a caller's command still needs.
+    /// Returns whether it is a command with an idempotency key that may still get a number. It needs
+    /// one only to follow an unanswered command, or to be followed by one.
+    pub(super) fn may_use_session(&self) -> bool {
+        matches!(self.ask, Some(Ask::Keyed { .. }))
+            && self.identity.is_none()
+            && self.open.is_empty()
+            && !self.place.lines.is_empty()
+    }
+
+    /// Returns the number of commands in a batch, and 0 for any other call.
+    pub(super) fn batch_length(&self) -> u8 {
+        match self.earlier_callers.len() {
+            0 => 0,
+            earlier => earlier as u8 + 1,
+        }
+    }
+
+    /// Returns about the size of the envelope that a caller's command still needs.
     pub(super) fn new_envelope_size(&self) -> usize {
         if self.envelope.is_some() {
             return 0;
         }
-        let session = SessionId(0);
-        let request = RequestId(0);
+        let numbered = Numbered { session: SessionId(0), request: RequestId(0), low: RequestId(0) };
         let body = match &self.ask {
-            Some(Ask::Command(command)) => {
-                BodyRef::InSession { session, request, low: request, command }
+            Some(Ask::Command(command)) => BodyRef::InSession { numbered, command },
+            Some(Ask::Keyed { key, command }) => {
+                BodyRef::Keyed { numbered: Some(numbered), key, digest: 0, command }
             }
-            Some(Ask::Keyed { key, command }) => BodyRef::Keyed { key, digest: 0, command },
             Some(Ask::Query { .. } | Ask::Admin(_)) | None => return 0,
         };
-        EnvelopeRef { at: self.created_at, body }.size_hint()
+        let predecessors = Predecessors::default();
+        EnvelopeRef { at: self.created_at, predecessors, body }.size_hint()
     }
 
-    /// Appends the call's envelope to `buffer`. `identity` has the session and number for a
-    /// command, and the oldest request without an answer. Returns the envelope's position.
+    /// Appends the call's envelope to `buffer`, and returns its position. `oldest` is the oldest
+    /// request of the client that has no answer.
     pub(super) fn encode_envelope(
         &mut self,
-        identity: Option<(SessionId, RequestId, RequestId)>,
+        oldest: RequestId,
+        predecessors: Predecessors<'_>,
         buffer: &mut Vec<u8>,
     ) -> Option<Range<usize>> {
-        let body = match (&self.ask, identity) {
-            (None, _) => BodyRef::Open,
-            (Some(Ask::Keyed { key, command }), _) => {
+        // The call may still be in an expired session, whose numbers have nothing to do with `oldest`.
+        let numbered = self.identity.map(|(session, request)| Numbered {
+            session,
+            request,
+            low: oldest.min(request),
+        });
+        let body = match &self.ask {
+            None => BodyRef::Open,
+            Some(Ask::Keyed { key, command }) => {
                 let digest = twox_hash::XxHash3_128::oneshot(command);
-                BodyRef::Keyed { key, digest, command }
+                BodyRef::Keyed { numbered, key, digest, command }
             }
-            (Some(Ask::Command(command)), Some((session, request, low))) => {
-                self.identity = Some((session, request));
-                BodyRef::InSession { session, request, low, command }
-            }
-            (Some(Ask::Command(_) | Ask::Query { .. } | Ask::Admin(_)), _) => return None,
+            Some(Ask::Command(command)) => BodyRef::InSession { numbered: numbered?, command },
+            Some(Ask::Query { .. } | Ask::Admin(_)) => return None,
         };
+        self.names_predecessors = !predecessors.is_empty();
         let start = buffer.len();
-        let envelope = EnvelopeRef { at: self.created_at, body };
+        let envelope = EnvelopeRef { at: self.created_at, predecessors, body };
         buffer.reserve(envelope.size_hint());
         envelope.encode(buffer);
         Some(start..buffer.len())
@@ -200,9 +254,8 @@ impl<W> Call<W> {
         }
     }
 
-    /// Takes the command out of its envelope, since it gets another identity.
+    /// Takes the command out of its envelope, since it gets another identity or other predecessors.
     pub(super) fn take_out_of_envelope(&mut self) {
-        self.identity = None;
         if let (Some(envelope), Some(Ask::Command(command))) = (self.envelope.take(), &mut self.ask)
         {
             *command =

@@ -3,7 +3,7 @@
 //! A [`Client`] serves all callers of one group in one process. It opens a session through the log
 //! and numbers the commands in it. It sends commands to the leader that its own replica knows, and
 //! repeats them under the same number if the leader changes or does not answer. Each call ends at
-//! its deadline at the latest.
+//! its deadline at the latest. Commands to one key take effect in the order of their calls.
 //!
 //! Queries go to the local replica, if there is one. That replica asks the leader only for the
 //! index that it must have applied. If the local replica has no state, queries go to the leader.
@@ -18,6 +18,7 @@ mod call_table;
 mod effect;
 mod error;
 mod leader_discovery;
+mod order;
 mod routing;
 mod sending;
 pub(crate) mod timeouts;
@@ -29,18 +30,19 @@ use std::time::Duration;
 pub use admin::Admin;
 use batching::OpenBatch;
 use bytes::Bytes;
-pub use call::Ask;
 use call::Call;
+pub use call::{Ask, Terms};
 use call_table::CallTable;
 pub use effect::ClientEffect;
 pub use error::CallError;
 pub use leader_discovery::{BACKOFF, ClusterInfo, FORGET, LeaderDiscovery, Move, WATCH};
+use order::{Lines, Rank};
 use routing::Routing;
 use unanswered::Unanswered;
 pub use wire::{Answered, Attempted, Failure, Request, Response};
 
 use crate::{
-    base::time::{Time, WallTime},
+    base::time::Time,
     contract::{
         error::{Outcome, SubmitError},
         membership::voters::NodeId,
@@ -97,6 +99,7 @@ pub struct Client<W = ()> {
     /// The requests of the session that have no answer yet.
     unanswered: Unanswered,
     calls: CallTable<Call<W>>,
+    lines: Lines,
     batch: OpenBatch<W>,
     /// The number of callers in `calls` beyond one for each call.
     earlier_callers: usize,
@@ -126,6 +129,7 @@ impl<W> Client<W> {
             session: Session::Closed,
             unanswered: Unanswered::default(),
             calls: CallTable::new(),
+            lines: Lines::default(),
             batch: OpenBatch::default(),
             earlier_callers: 0,
             calls_max: SESSION_WINDOW as usize / 2,
@@ -194,6 +198,7 @@ impl<W> Client<W> {
     pub fn drain(&mut self) -> impl Iterator<Item = W> {
         self.close_batch();
         self.earlier_callers = 0;
+        self.lines = Lines::default();
         self.calls.drain().flat_map(|call| call.earlier_callers.into_iter().chain(call.caller))
     }
 
@@ -208,13 +213,6 @@ impl<W> Client<W> {
     pub(crate) fn backdate(&mut self, id: CallId, age: Duration) {
         if let Some(call) = self.calls.get_mut(id) {
             call.created_at = call.created_at - age;
-        }
-    }
-
-    /// Notes that the handler of a sink makes a call.
-    pub(crate) fn set_from_sink(&mut self, id: CallId) {
-        if let Some(call) = self.calls.get_mut(id) {
-            call.is_from_sink = true;
         }
     }
 
@@ -233,18 +231,12 @@ impl<W> Client<W> {
     /// # Errors
     /// [`CallError::Busy`], with the caller, when half as many calls are in flight as the session's
     /// window holds.
-    pub fn call(
-        &mut self,
-        ask: Ask,
-        caller: W,
-        created_at: WallTime,
-        deadline: Time,
-    ) -> Result<CallId, (CallError, W)> {
+    pub fn call(&mut self, ask: Ask, caller: W, terms: Terms) -> Result<CallId, (CallError, W)> {
         if let Err(busy) = self.check_room() {
             return Err((busy, caller));
         }
         self.close_batch();
-        Ok(self.start(Call::new(Some(ask), Some(caller), created_at, Some(deadline))))
+        Ok(self.start(Call::new(ask, caller, terms), None))
     }
 
     #[inline]
@@ -254,9 +246,11 @@ impl<W> Client<W> {
         if in_flight >= limit { Err(CallError::Busy { limit }) } else { Ok(()) }
     }
 
+    /// Adds a call. One that continues a command of a batch has the rank of that command.
     #[inline]
-    fn start(&mut self, call: Call<W>) -> CallId {
+    fn start(&mut self, call: Call<W>, rank: Option<Rank>) -> CallId {
         let id = self.calls.push(call);
+        self.join_lines(id, rank);
         self.ready.push(id);
         id
     }
@@ -357,6 +351,7 @@ impl<W> Client<W> {
         error: SubmitError,
         out: &mut Vec<ClientEffect<W>>,
     ) {
+        self.take_off_course(id);
         let Some(call) = self.calls.get_mut(id) else { return };
         call.due = Some(now + self.retry_times.pause);
         call.is_locked = false;
@@ -417,6 +412,9 @@ impl<W> Client<W> {
     ) {
         let Some(call) = self.calls.get_mut(id) else { return };
         call.open.remove(attempt);
+        if rejection == Rejection::OutOfTurn {
+            return self.on_out_of_turn(id);
+        }
         // Some calls are sent again. The client's own call is repeated until a session is open. A
         // request beyond the session's window may fit later, if an earlier attempt of the same
         // command arrives. A command that one leader cannot read may have been accepted by another.
@@ -432,38 +430,40 @@ impl<W> Client<W> {
             if call.is_locked {
                 self.on_locked(id);
             }
-            return;
+            return self.take_off_course(id);
         }
-        if rejection != Rejection::UnknownSession {
-            let error = match call.ask {
-                Some(Ask::Keyed { .. }) if rejection == Rejection::Moved && !settled => {
-                    CallError::Moved(Outcome::Unknown)
-                }
-                _ if rejection == Rejection::Moved => CallError::Moved(Outcome::NotApplied),
-                Some(Ask::Query { .. }) => CallError::Unanswered(rejection),
-                Some(Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_)) | None => {
-                    CallError::Rejected(rejection)
-                }
-            };
-            self.finish(id, Err(error), out);
-            return;
+        if rejection == Rejection::UnknownSession {
+            return self.on_session_expired(id, out);
         }
+        let error = match call.ask {
+            Some(Ask::Keyed { .. }) if rejection == Rejection::Moved && !settled => {
+                CallError::Moved(Outcome::Unknown)
+            }
+            _ if rejection == Rejection::Moved => CallError::Moved(Outcome::NotApplied),
+            Some(Ask::Query { .. }) => CallError::Unanswered(rejection),
+            Some(Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_)) | None => {
+                CallError::Rejected(rejection)
+            }
+        };
+        self.finish(id, Err(error), out);
+    }
 
-        // The session has expired. A command that was certainly not applied is sent again in a new
-        // one.
-        let identity = call.identity;
-        let retried = !call.open.is_empty();
-        if let (Session::Open(session), Some((call_session, _))) = (self.session, identity)
+    /// Sends a command again outside of its expired session, unless it could then be applied twice.
+    fn on_session_expired(&mut self, id: CallId, out: &mut Vec<ClientEffect<W>>) {
+        self.take_off_course(id);
+        let Some(call) = self.calls.get_mut(id) else { return };
+        if let (Session::Open(session), Some((call_session, _))) = (self.session, call.identity)
             && session == call_session
         {
             self.session = Session::Closed;
         }
-        if retried {
-            self.finish(id, Err(CallError::SessionExpired), out);
-        } else if let Some(call) = self.calls.get_mut(id) {
-            call.take_out_of_envelope();
-            self.make_ready(id);
+        let may_repeat = call.open.is_empty() || matches!(call.ask, Some(Ask::Keyed { .. }));
+        if !may_repeat {
+            return self.finish(id, Err(CallError::SessionExpired), out);
         }
+        call.identity = None;
+        call.take_out_of_envelope();
+        self.make_ready(id);
     }
 
     /// Prepares the next attempt of a call that has waited for a lock in vain.
@@ -475,8 +475,13 @@ impl<W> Client<W> {
             Some(Ask::Query { level: ReadLevel::Linearizable | ReadLevel::Lease, .. })
         );
         call.leader_only |= needs_leader && self.routing.leader.is_some();
-        // The number of a command would soon keep all later ones out of the session's window, even
-        // the entry that ends the lock. A command that is in no log can take a new number.
+        self.release_old_number(id);
+    }
+
+    /// Frees the number of a waiting command. It would soon keep all later ones out of the session's
+    /// window, even the entry that ends a lock. Only a command that is in no log can take a new one.
+    fn release_old_number(&mut self, id: CallId) {
+        let Some(call) = self.calls.get_mut(id) else { return };
         if let (Session::Open(session), Some((call_session, number))) =
             (self.session, call.identity)
             && session == call_session
@@ -484,6 +489,7 @@ impl<W> Client<W> {
             && self.unanswered.next().0 - number.0 >= SESSION_WINDOW / 4
         {
             self.unanswered.remove(number);
+            call.identity = None;
             call.take_out_of_envelope();
         }
     }
@@ -515,6 +521,7 @@ impl<W> Client<W> {
         let call = self.calls.get_mut(id)?;
         let identity = call.identity;
         let caller = call.caller.take();
+        self.lines.remove(&call.place);
         self.calls.remove(id);
         if matches!(self.session, Session::Opening(opening) if opening == id) {
             self.session = Session::Closed;

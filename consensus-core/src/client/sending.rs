@@ -4,14 +4,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{ATTEMPTS_MAX, Admin, Ask, CallId, Client, ClientEffect, Session, call::Call};
+use super::{
+    ATTEMPTS_MAX, Admin, Ask, CallError, CallId, Client, ClientEffect, Session, call::Call,
+    order::Blocked,
+};
 use crate::{
     base::{
         backoff::Backoff,
         time::{Time, WallTime},
     },
     contract::membership::voters::NodeId,
-    state::replica::SESSION_WINDOW,
+    state::replica::{Predecessors, Rejection, SESSION_WINDOW},
 };
 
 /// The maximum size of a command that shares a buffer with others. One long call keeps the whole
@@ -23,8 +26,11 @@ const TIME_LIMIT_FACTOR_MAX: u32 = 32;
 
 /// The result for a call that was ready to be sent.
 enum SendDecision {
-    /// It waits for a node that can take it, for a session, or for space in the session's window.
+    /// It waits for a node that can take it, for a session, for space in the session's window, or
+    /// for an earlier command to its key.
     Wait,
+    /// It is a batch of which only some commands may have to wait for earlier ones.
+    Split,
     Send(Dispatch),
     Ended,
 }
@@ -53,15 +59,20 @@ impl<W> Client<W> {
         if self.leader().is_some() {
             self.open_session(wall);
         }
-        // Sort by call. The list is almost sorted already.
+        // The list is almost sorted already.
         let mut ready = std::mem::take(&mut self.ready);
-        ready.sort_unstable();
+        ready.sort_unstable_by_key(|id| self.calls.get(*id).map(|call| call.place.rank));
         // The log keeps the buffer, so it should have no spare capacity.
         let sizes = ready.iter().filter_map(|id| self.calls.get(*id)).map(Call::new_envelope_size);
         let mut buffer = Vec::with_capacity(sizes.filter(|size| *size <= SHARED_BYTES_MAX).sum());
         let mut dispatches = Vec::with_capacity(ready.len());
+        let mut splits = Vec::new();
         ready.retain(|id| match self.prepare(*id, &mut buffer) {
             SendDecision::Wait => true,
+            SendDecision::Split => {
+                splits.push(*id);
+                false
+            }
             SendDecision::Send(dispatch) => {
                 dispatches.push((*id, dispatch));
                 false
@@ -69,13 +80,18 @@ impl<W> Client<W> {
             SendDecision::Ended => false,
         });
         self.ready = ready;
-        if !self.ready.is_empty() {
-            buffer.shrink_to_fit();
-        }
+        buffer.shrink_to_fit();
         let buffer = Bytes::from(buffer);
         for (id, dispatch) in dispatches {
             self.send(id, dispatch, now, &buffer, out);
         }
+        if splits.is_empty() {
+            return;
+        }
+        for id in splits {
+            self.finish_batch(id, Err(CallError::Rejected(Rejection::OutOfTurn)), out);
+        }
+        self.flush(now, wall, out);
     }
 
     /// Opens a session if a command needs one and none is open or opening.
@@ -83,46 +99,75 @@ impl<W> Client<W> {
         if !matches!(self.session, Session::Closed) {
             return;
         }
-        let mut ready = self.ready.iter();
-        if ready.any(|id| self.calls.get(*id).is_some_and(Call::needs_session)) {
-            self.session = Session::Opening(self.start(Call::new(None, None, wall, None)));
+        let wants_session = |call: &Call<W>| {
+            call.needs_session() || (call.may_use_session() && self.has_predecessor(&call.place))
+        };
+        if self.ready.iter().any(|id| self.calls.get(*id).is_some_and(wants_session)) {
+            self.session = Session::Opening(self.start(Call::opening_session(wall), None));
         }
     }
 
     /// Decides whether a ready call can be sent, and appends its envelope to `buffer`.
     fn prepare(&mut self, id: CallId, buffer: &mut Vec<u8>) -> SendDecision {
-        let Some(call) = self.calls.get_mut(id) else { return SendDecision::Ended };
+        let Some(call) = self.calls.get(id) else { return SendDecision::Ended };
         let Some(to) = self.routing.target_of(call) else { return SendDecision::Wait };
         if call.sent >= ATTEMPTS_MAX {
             return self.on_attempts_exhausted(id);
         }
+        // The session in which the call now gets a number.
+        let new_session = match self.session {
+            Session::Open(session) if call.needs_session() || call.may_use_session() => {
+                Some(session)
+            }
+            Session::Opening(_) | Session::Closed if call.needs_session() => {
+                return SendDecision::Wait;
+            }
+            Session::Open(_) | Session::Opening(_) | Session::Closed => None,
+        };
+        // The replicas would refuse a number beyond the window. Wait until the oldest call ends.
+        let oldest = self.unanswered.oldest();
+        if new_session.is_some() && self.unanswered.next().0 - oldest.0 >= SESSION_WINDOW {
+            return SendDecision::Wait;
+        }
+        let session = new_session.or_else(|| Some(call.identity?.0));
+        let predecessors = match self.predecessors(&call.place, session) {
+            Ok(predecessors) => predecessors,
+            Err(blocked) => return self.on_blocked(id, blocked),
+        };
+
+        let Some(call) = self.calls.get_mut(id) else { return SendDecision::Ended };
+        call.place.is_on_course = true;
+        if let Some(session) = new_session {
+            call.identity = Some((session, self.unanswered.push()));
+        }
+        if new_session.is_some() || call.names_predecessors || !predecessors.is_empty() {
+            call.take_out_of_envelope();
+        }
         if call.envelope.is_some() {
             return SendDecision::Send(Dispatch { to, envelope: None });
         }
-        let identity = match (self.session, call.needs_session()) {
-            (_, false) => None,
-            (Session::Open(session), true) => {
-                // The replicas would refuse a number beyond the window. Wait until the oldest call
-                // ends.
-                let oldest = self.unanswered.oldest();
-                if self.unanswered.next().0 - oldest.0 >= SESSION_WINDOW {
-                    return SendDecision::Wait;
-                }
-                Some((session, self.unanswered.push(), oldest))
-            }
-            (Session::Opening(_) | Session::Closed, true) => return SendDecision::Wait,
-        };
+        let predecessors = Predecessors(&predecessors);
         if call.new_envelope_size() <= SHARED_BYTES_MAX {
-            return SendDecision::Send(Dispatch {
-                to,
-                envelope: call.encode_envelope(identity, buffer),
-            });
+            let envelope = call.encode_envelope(oldest, predecessors, buffer);
+            return SendDecision::Send(Dispatch { to, envelope });
         }
         let mut own = Vec::new();
-        if let Some(at) = call.encode_envelope(identity, &mut own) {
+        if let Some(at) = call.encode_envelope(oldest, predecessors, &mut own) {
             call.set_envelope(&own.into(), at);
         }
         SendDecision::Send(Dispatch { to, envelope: None })
+    }
+
+    /// Handles a call that must wait for an earlier command to one of its keys.
+    fn on_blocked(&mut self, id: CallId, Blocked { is_behind_lock }: Blocked) -> SendDecision {
+        let Some(call) = self.calls.get_mut(id) else { return SendDecision::Ended };
+        if call.place.lines.len() > 1 && call.open.is_empty() {
+            return SendDecision::Split;
+        }
+        // At its deadline, the caller then learns the cause.
+        call.is_locked = is_behind_lock;
+        self.release_old_number(id);
+        SendDecision::Wait
     }
 
     /// Handles a call without attempts left. A caller's call ends at its deadline. The client's own

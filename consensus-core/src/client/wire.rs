@@ -13,7 +13,7 @@ use crate::{
         membership::{change::ChangeError, voters::NodeId},
         read::ReadLevel,
     },
-    state::replica::Rejection,
+    state::replica::{Envelope, Rejection},
 };
 
 /// A client's request to a replica.
@@ -83,6 +83,17 @@ pub enum Failure {
     Refused(SubmitError),
     /// The request was committed, but there is no reply.
     Rejected(Rejection),
+}
+
+impl Request {
+    /// Returns the request for a receiver that may run release 0.1.4: see [`Envelope::unordered`].
+    #[must_use]
+    pub fn unordered(self) -> Self {
+        match self {
+            Self::Propose(entry) => Self::Propose(Envelope::unordered(entry)),
+            Self::Query { .. } | Self::Admin(_) => self,
+        }
+    }
 }
 
 impl Encode for Request {
@@ -241,6 +252,7 @@ impl Encode for Response {
                 Rejection::Undone => 28,
                 Rejection::NotYet => 29,
                 Rejection::Busy => 30,
+                Rejection::OutOfTurn => 31,
             }),
         }
     }
@@ -278,6 +290,7 @@ impl Decode for Response {
             28 => rejected(Rejection::Undone),
             29 => rejected(Rejection::NotYet),
             30 => rejected(Rejection::Busy),
+            31 => rejected(Rejection::OutOfTurn),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

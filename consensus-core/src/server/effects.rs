@@ -8,7 +8,7 @@ use crate::{
         msgpack::read_value,
         time::{Time, WallTime},
     },
-    client::{Answered, Ask, CallId},
+    client::{Answered, Ask, CallId, Terms},
     state::effects::EffectCommand,
 };
 
@@ -45,7 +45,7 @@ impl<C, R> Server<C, R> {
         let Self { client, config, replica, timers, .. } = self;
         timers.stand_in(now.time, stamp, replica, &mut |command| {
             let ask = Ask::Command(command.to_request());
-            client.call(ask, None, stamp, now.time + config.deadline).ok()
+            client.call(ask, None, Terms::new(stamp, now.time + config.deadline)).ok()
         });
     }
 
@@ -76,7 +76,7 @@ impl<C, R> Server<C, R> {
         let Self { client, config, replica, timers, outbox, .. } = self;
         let propose = &mut |command: EffectCommand| {
             let ask = Ask::Command(command.to_request());
-            client.call(ask, None, stamp, now.time + config.deadline).ok()
+            client.call(ask, None, Terms::new(stamp, now.time + config.deadline)).ok()
         };
         timers.log_passed_time(now.time, stamp, unlogged, replica, propose);
         let next_firing = timers.drive(now.time, fire_upto, replica, propose);

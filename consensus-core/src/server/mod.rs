@@ -69,6 +69,7 @@ use crate::{
     base::{codec::Encode, time::Time},
     client::{
         Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, Request, Response,
+        Terms,
     },
     contract::{
         error::SubmitError,
@@ -205,8 +206,9 @@ impl<C, R> Server<C, R> {
     #[inline(always)]
     pub fn step(&mut self, now: Now<'_>, input: Input<C, R>, out: &mut Effects<C, R>) {
         match input {
-            Input::Call { ask, caller, deadline, may_batch } => {
-                self.on_call(now, ask, caller, deadline, may_batch, out)
+            Input::Call { ask, caller, deadline, may_batch, is_from_sink } => {
+                let terms = Terms { is_from_sink, ..self.terms_of(now, &ask, deadline, out) };
+                self.on_call(now, ask, caller, terms, may_batch, out)
             }
             Input::Request(from, request) => self.on_request(now, from, request, out),
             Input::SignedRequest(request) => self.on_signed_request(now, request, out),
@@ -330,6 +332,23 @@ impl<C, R> Server<C, R> {
 
 /// From a call to the protocol.
 impl<C, R> Server<C, R> {
+    /// Returns the terms of a new call that may take the time `limit`.
+    #[inline]
+    fn terms_of(
+        &mut self,
+        now: Now<'_>,
+        ask: &Ask,
+        limit: Option<Duration>,
+        out: &mut Effects<C, R>,
+    ) -> Terms {
+        let mut limit = limit.unwrap_or(self.config.deadline);
+        if let Ask::Keyed { .. } = ask {
+            // A later attempt would not find the key of the first one.
+            limit = limit.min(self.rules().key_lifetime());
+        }
+        Terms::new(self.stamp(now, out), now.time + limit)
+    }
+
     /// Hands a call to this node's client, which sends it at the next flush.
     #[inline]
     fn on_call(
@@ -337,31 +356,24 @@ impl<C, R> Server<C, R> {
         now: Now<'_>,
         ask: Ask,
         caller: C,
-        deadline: Option<Duration>,
+        terms: Terms,
         may_batch: bool,
         out: &mut Effects<C, R>,
     ) {
         if let Err(refusal) = self.check_call(now, &ask) {
             return out.push(Effect::Refuse(caller, refusal));
         }
-        let mut limit = deadline.unwrap_or(self.config.deadline);
-        if let Ask::Keyed { .. } = ask {
-            // A later attempt would not find the key of the first one.
-            limit = limit.min(self.rules().key_lifetime());
-        }
-        let stamp = self.stamp(now, out);
-        let deadline = now.time + limit;
         let batches = |command: &[u8]| may_batch && self.allows_in_batch(command);
         let started = match ask {
             Ask::Command(command) if batches(&command) => {
-                self.client.call_in_batch(command, Some(caller), stamp, deadline)
+                self.client.call_in_batch(command, Some(caller), terms)
             }
             Ask::Keyed { key, command }
                 if batches(&command) && self.rules().knows_keys_in_batches() =>
             {
-                self.client.call_in_batch_once(key, command, Some(caller), stamp, deadline)
+                self.client.call_in_batch_once(key, command, Some(caller), terms)
             }
-            ask => match self.client.call(ask, Some(caller), stamp, deadline) {
+            ask => match self.client.call(ask, Some(caller), terms) {
                 Ok(call) => return out.push(Effect::Note(Event::Started(call))),
                 Err(refused) => Err(refused),
             },
@@ -381,10 +393,21 @@ impl<C, R> Server<C, R> {
             && !self.replica.may_be_locked(command)
     }
 
+    /// Returns whether a node can read the predecessors in an entry. The group's version does not
+    /// show that to a witness, or to a replica that lags.
+    #[inline]
+    fn knows_order(&self, node: NodeId) -> bool {
+        node == self.config.node
+            || self.rules().versions().orders_commands()
+            || self.releases().of(node).is_some_and(|release| release.versions().orders_commands())
+    }
+
     /// Starts a call of the server itself.
     fn call_group(&mut self, now: Time, command: &GroupCommand) {
         let ask = Ask::Command(command.encoded().into());
-        self.client.call(ask, None, self.stamps.latest(), now + self.config.deadline).ok();
+        self.client
+            .call(ask, None, Terms::new(self.stamps.latest(), now + self.config.deadline))
+            .ok();
     }
 
     fn on_request(
@@ -437,6 +460,9 @@ impl<C, R> Server<C, R> {
     /// Proposes an entry, refuses it, or lets it wait.
     fn admit(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
         let Some(mut entry) = self.pass_or_wait(now, entry, out) else { return };
+        if !self.replica.versions().orders_commands() {
+            entry.command = Envelope::unordered(entry.command);
+        }
         let is_from_sink = self.admission.tickets_of_sinks.contains(&entry.ticket);
         let commands = match self.check_entry(now, &entry.command, is_from_sink, out) {
             Ok(commands) => commands,
@@ -562,6 +588,9 @@ impl<C, R> Server<C, R> {
                 self.on_own_call_finished(now, call, result.ok(), out)
             }
             ClientEffect::Request { to, attempt, call, mut request } => {
+                if !self.knows_order(to) {
+                    request = request.unordered();
+                }
                 if let Request::Propose(entry) = &mut request {
                     out.push(Effect::Note(Event::Attempted(call, entry.clone())));
                     self.mark_if_from_sink(call, entry);

@@ -15,11 +15,6 @@ impl<C, R> Server<C, R> {
         self.replica.set_outbox_shrunk(is_shrunk);
     }
 
-    /// Notes that the handler of a sink makes a call. The call must not share its entry with others.
-    pub fn set_call_from_sink(&mut self, call: CallId) {
-        self.client.set_from_sink(call);
-    }
-
     /// Marks an attempt if a sink makes its call.
     #[inline]
     pub(super) fn mark_if_from_sink(&self, call: CallId, entry: &mut Bytes) {

@@ -34,6 +34,9 @@ crate::base::bug_switch::mutants! {
     /// A command that fails keeps its timers, events and messages.
     FailedCommandHasEffects = "failed-command-has-effects", "whole_nodes_show_known_bugs",
         "a command that fails has no effects";
+    /// A request is executed although its predecessors have not been.
+    PredecessorsIgnored = "predecessors-ignored", "whole_nodes_show_known_bugs",
+        "the commands of one sender to one key keep their order";
     /// A replica runs the commands that another build has answered.
     OtherBuildReplays = "other-build-replays", "whole_nodes_show_known_bugs",
         "a release changes no result that a caller was given";

@@ -80,6 +80,10 @@ pub enum Rejection {
     /// Another region has the key.
     #[error("another region has the key")]
     Moved,
+    /// An earlier command of the same client to the same key has not been executed yet. The client
+    /// sends this one again, so no caller gets this rejection.
+    #[error("an earlier command to the same key has not been executed yet")]
+    OutOfTurn,
 }
 
 impl Rejection {
@@ -99,6 +103,7 @@ impl Rejection {
             | Self::KeyReused
             | Self::Fenced
             | Self::Moved
+            | Self::OutOfTurn
             | Self::Locked => Outcome::NotApplied,
         }
     }
@@ -189,6 +194,7 @@ impl Rejection {
             Self::Undone => 13,
             Self::NotYet => 14,
             Self::Busy => 15,
+            Self::OutOfTurn => 16,
         }
     }
 
@@ -209,6 +215,7 @@ impl Rejection {
             13 => Self::Undone,
             14 => Self::NotYet,
             15 => Self::Busy,
+            16 => Self::OutOfTurn,
             _ => return None,
         })
     }

@@ -78,6 +78,11 @@ impl Versions {
         self.framework < 9
     }
 
+    /// Returns whether an entry may name the earlier requests of its client that it must follow.
+    pub fn orders_commands(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns whether an idempotency key keeps its age when it moves to another region.
     pub fn keeps_age_of_keys(self) -> bool {
         self.framework >= 9

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Outcome, StateMachine, SubmitError, Time, WallTime,
-    client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Request, RetryTimes},
-    codec::{Decode, Encode},
+    client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Request, RetryTimes, Terms},
+    codec::Encode,
     replica::{
         BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, Body, Envelope,
         GroupCommand, REPLY_BYTES_MAX, Rejection, Replica, Reply, SESSION_WINDOW, Versions,
@@ -73,7 +73,8 @@ impl Group {
     /// Calls the commands at the same time. Their callers are numbered from 0.
     fn call(&mut self, commands: impl IntoIterator<Item = Bytes>) {
         for (caller, command) in (0..).zip(commands) {
-            let started = self.client.call_in_batch(command, caller, NOON, self.now + DEADLINE);
+            let started =
+                self.client.call_in_batch(command, caller, Terms::new(NOON, self.now + DEADLINE));
             started.expect("there is room");
         }
     }
@@ -93,7 +94,7 @@ impl Group {
             for effect in std::mem::take(&mut effects) {
                 match effect {
                     ClientEffect::Request { attempt, request: Request::Propose(entry), .. } => {
-                        let opens = Envelope::decode_all(entry.clone()).unwrap().body == Body::Open;
+                        let opens = Envelope::of_entry(entry.clone()).unwrap().body == Body::Open;
                         let commands = Batch::in_entry(&entry).map_or(1, Iterator::count);
                         self.requests.extend((!opens).then_some(commands));
                         let result = self.propose(entry);
@@ -232,8 +233,11 @@ fn callers_of_batches_are_counted() {
     let limit = SESSION_WINDOW as usize / 2;
     group.call(vec![add(1); limit]);
     let busy = Err((CallError::Busy { limit }, 0));
-    assert_eq!(group.client.call_in_batch(add(1), 0, NOON, group.now), busy);
-    assert_eq!(group.client.call(Ask::Command(add(1)), 0, NOON, group.now).map(drop), busy);
+    assert_eq!(group.client.call_in_batch(add(1), 0, Terms::new(NOON, group.now)), busy);
+    assert_eq!(
+        group.client.call(Ask::Command(add(1)), 0, Terms::new(NOON, group.now)).map(drop),
+        busy
+    );
     group.serve(Some);
     group.call(vec![add(1); limit]);
     assert!(!group.client.is_quiet());

@@ -5,8 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, ReadLevel, SubmitError, WallTime,
-    client::{Ask, Attempt, CallError, CallId, Failure, Request},
-    codec::Decode,
+    client::{Ask, Attempt, CallError, CallId, Failure, Request, Terms},
     replica::{Body, Envelope, Rejection, RequestId, SESSION_WINDOW, SessionId},
 };
 use rand_chacha::{
@@ -39,7 +38,7 @@ pub(crate) const NOT_LEADER: SubmitError = SubmitError::NotLeader { leader: None
 
 fn body(request: &Request) -> Body {
     let Request::Propose(envelope) = request else { panic!("{request:?} is no proposal") };
-    Envelope::decode_all(envelope.clone()).expect("a client sends envelopes").body
+    Envelope::of_entry(envelope.clone()).expect("a client sends envelopes").body
 }
 
 pub(crate) fn identity(request: &Request) -> (SessionId, RequestId, RequestId) {
@@ -72,7 +71,8 @@ fn only_commands_need_a_session() {
     let mut driver = Driver::new();
     driver.client.route(Some(id(1)));
     driver.call(keyed());
-    assert!(matches!(body(&driver.one_sent().2), Body::Keyed { .. }));
+    let (_, keyed_attempt, request) = driver.one_sent();
+    assert!(matches!(body(&request), Body::Keyed { .. }));
     driver.call(query());
     assert_eq!(
         driver.one_sent().2,
@@ -82,6 +82,8 @@ fn only_commands_need_a_session() {
     driver.call(command());
     let (_, attempt, _) = driver.one_sent();
     driver.reply(attempt, &7_u64.to_le_bytes());
+    assert!(driver.sent.is_empty(), "the command cannot name a predecessor without a number");
+    driver.reply(keyed_attempt, b"");
     identity(&driver.one_sent().2);
 }
 
@@ -142,7 +144,7 @@ fn queued_call_is_not_repeated() {
     driver.pass(RETRY_AFTER / 2);
     assert!(driver.sent.is_empty());
     driver.pass(RETRY_AFTER / 2);
-    assert_eq!(driver.one_sent().2, later);
+    assert_eq!(identity(&driver.one_sent().2).1, identity(&later).1);
 }
 
 // Goal: earlier refusals, such as of a full disk, do not delay the retry of a lost request.
@@ -419,9 +421,12 @@ fn calls_are_bounded() {
     let deadline = driver.now + DEADLINE;
     let limit = SESSION_WINDOW as usize / 2;
     for _ in 0..limit {
-        driver.client.call(command(), (), WallTime(0), deadline).expect("there is room");
+        driver
+            .client
+            .call(command(), (), Terms::new(WallTime(0), deadline))
+            .expect("there is room");
     }
-    let refused = driver.client.call(command(), (), WallTime(0), deadline);
+    let refused = driver.client.call(command(), (), Terms::new(WallTime(0), deadline));
     assert_eq!(refused, Err((CallError::Busy { limit }, ())));
 }
 
@@ -466,7 +471,10 @@ fn open_attempt_is_never_reported_as_not_applied() {
                     } else {
                         Ask::Keyed { key: command.clone(), command: command.clone() }
                     };
-                    let call = driver.client.call(ask, (), WallTime(0), deadline).expect("room");
+                    let call = driver
+                        .client
+                        .call(ask, (), Terms::new(WallTime(0), deadline))
+                        .expect("room");
                     calls.insert(call, command);
                 }
                 1 => driver.client.route(Some(id(1 + rng.next_u64() % 3))),

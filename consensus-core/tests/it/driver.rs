@@ -7,7 +7,7 @@ use consensus_core::{
     NodeId, Outcome, ReadLevel, SubmitError, Time, WallTime,
     client::{
         Answered, Ask, Attempt, CallError, CallId, Client, ClientEffect, Failure, Request,
-        RetryTimes,
+        RetryTimes, Terms,
     },
     replica::Rejection,
 };
@@ -58,7 +58,7 @@ impl Driver {
     }
 
     pub(crate) fn call(&mut self, ask: Ask) -> CallId {
-        let call = self.client.call(ask, (), WallTime(5), self.now + DEADLINE);
+        let call = self.client.call(ask, (), Terms::new(WallTime(5), self.now + DEADLINE));
         self.flush();
         call.expect("there is room")
     }

@@ -159,7 +159,7 @@ pub(crate) fn envelope(at: WallTime, body: Body) -> Bytes {
 
 /// Returns the contents of an encoded envelope, for traces.
 pub(crate) fn describe(envelope: &Bytes) -> String {
-    let Ok(Envelope { body, .. }) = Envelope::decode_all(envelope.clone()) else {
+    let Ok(Envelope { body, .. }) = Envelope::of_entry(envelope.clone()) else {
         return format!("{} bytes", envelope.len());
     };
     let (prefix, command) = match body {

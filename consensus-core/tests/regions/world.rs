@@ -284,7 +284,11 @@ impl<P: LogProtocol> World<P> {
     fn start_call(&mut self, node: NodeId, group: GroupId, caller: Caller, ask: Ask) {
         let may_batch =
             matches!(&ask, Ask::Command(command) if with_key_of(command, |_| ()).is_some());
-        self.serve(node, group, server::Input::Call { ask, caller, deadline: None, may_batch });
+        self.serve(
+            node,
+            group,
+            server::Input::Call { ask, caller, deadline: None, may_batch, is_from_sink: false },
+        );
     }
 
     fn describe(&self) -> String {

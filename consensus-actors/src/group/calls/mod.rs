@@ -9,6 +9,7 @@ pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod open_calls;
 pub(crate) mod pending_call;
+mod route_order;
 pub(crate) mod router;
 pub(crate) mod session;
 #[cfg(feature = "simulation")]

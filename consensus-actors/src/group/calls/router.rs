@@ -2,6 +2,7 @@
 //!
 //! The routes may be outdated. A region then answers `Moved`, and the router asks it for the new
 //! owner and sends the call again. It never does so after a timeout, since sessions do not move.
+//! `route_order.rs` keeps the commands to one key in order meanwhile.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +20,7 @@ use consensus_core::{
 };
 use tokio::{
     runtime::Handle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
@@ -28,6 +29,7 @@ use super::{
     fence::Fence,
     node_request::{NodeRequest, ROUTED_KEYS_MAX},
     pending_call::{CallSink, HostedGroupInfo, PendingCall, RemoteGroup, Responder},
+    route_order::{Lines, Turn},
     source::Source,
 };
 use crate::{
@@ -74,6 +76,7 @@ pub(crate) struct Router {
     /// Runs the router's tasks, because the thread of a caller may have no timers.
     runtime: Handle,
     table: Mutex<Table>,
+    lines: Arc<Lines>,
     /// Locked while a request for owners is under way, so that callers that wait share one request.
     last_request: tokio::sync::Mutex<Option<OwnersRequest>>,
 }
@@ -106,6 +109,8 @@ pub(crate) struct Retry {
     has_commit_token: bool,
     until: Instant,
     repeats: u32,
+    /// Only the commands of callers have one.
+    turn: Option<Turn>,
     /// The region that has got the call.
     sink: Option<Sink>,
     /// `Unknown` if a former owner may have applied the command, which then has an idempotency key.
@@ -147,6 +152,7 @@ impl Router {
             deadline,
             runtime: Handle::current(),
             table: Mutex::new(table),
+            lines: Arc::default(),
             last_request: Default::default(),
         })
     }
@@ -211,6 +217,11 @@ impl Router {
             return Ok(Arc::clone(&self.root));
         }
         self.sink(sinks, routes.owners.of_key(routes.layout, key))
+    }
+
+    /// Returns the region that has the key of a request according to the present routes.
+    fn owner_of(&self, ask: &Ask) -> Option<Sink> {
+        with_key_of(operation(ask), |key| self.owner(key).ok())?
     }
 
     /// Divides a span among its owners.
@@ -385,6 +396,11 @@ impl CallSink for Router {
             // Without a region the call fails with `Moved`, and is repeated with new routes.
             Some(_) | None => None,
         };
+        let keeps_order = call.is_new_work() && !matches!(call.ask, Ask::Query { .. });
+        let join = |key: &[u8]| self.lines.join(key, sink.as_ref());
+        let turn = keeps_order.then(|| with_key_of(operation(&call.ask), join)).flatten();
+        // A command that must wait for earlier ones takes the same way as one without a region.
+        let sink = sink.filter(|_| turn.as_ref().is_none_or(Turn::is_running));
         let until =
             Instant::now() + call.deadline.map_or(self.deadline, crate::base::duration::bounded);
         let retry = Retry {
@@ -397,6 +413,7 @@ impl CallSink for Router {
             has_commit_token: call.after.is_some(),
             until,
             repeats: 0,
+            turn,
             sink,
             outcome: Outcome::NotApplied,
         };
@@ -427,18 +444,14 @@ impl Retry {
         }
     }
 
-    /// Returns the region that has the call's key according to the present routes.
-    fn owner(&self) -> Option<Sink> {
-        with_key_of(operation(&self.ask), |key| self.router.owner(key).ok())?
-    }
-
     /// Handles the failure of a routed call. If outdated routes may be the cause, a task sends the
     /// call again with new ones, as long as its deadline allows. Any other error goes to the
     /// caller.
     #[cold]
     pub(super) fn on_error(mut self: Box<Self>, error: Error, answer: Responder) {
+        let owner = self.router.owner_of(&self.ask);
         let has_new_owner =
-            self.sink.as_ref().zip(self.owner()).is_some_and(|(old, new)| old.name() != new.name());
+            self.sink.as_ref().zip(owner).is_some_and(|(old, new)| old.name() != new.name());
         // The region was deleted while this node was cut off.
         let is_deleted =
             error.code() == Code::Stopping && has_new_owner && !matches!(self.ask, Ask::Command(_));
@@ -450,6 +463,10 @@ impl Retry {
         }
         let error = error.having(self.outcome);
         let may_new_routes_help = error.code() == Code::Moved || is_deleted || has_foreign_token;
+        let has_no_effect = may_new_routes_help || self.outcome == Outcome::NotApplied;
+        if let Some(turn) = self.turn.as_mut().filter(|_| has_no_effect) {
+            turn.step_back();
+        }
         if !may_new_routes_help {
             return answer.send(Err(error));
         }
@@ -463,13 +480,17 @@ impl Retry {
             if has_foreign_token && !self.may_be_token_of_region().await {
                 return answer.send(Err(error));
             }
-            let time_left = self.time_left();
-            if time_left.is_zero() {
-                // The token may be valid, so the caller gets an error that invites a retry.
-                let error = if has_foreign_token { self.router.moved() } else { error };
-                return answer.send(Err(error.having(self.outcome)));
+            // The token may be valid, so the caller gets an error that invites a retry.
+            let error = if has_foreign_token { self.router.moved() } else { error };
+            let error = error.having(self.outcome);
+            let Self { router, ask, turn: Some(turn), until, .. } = &mut *self else {
+                let owner = self.router.owner_of(&self.ask);
+                return self.send_again(owner, error, answer);
+            };
+            match timeout_at(*until, turn.wait(|| router.owner_of(ask))).await {
+                Ok(Some((owner, _sending))) => self.send_again(owner, error, answer),
+                Ok(None) | Err(_) => answer.send(Err(error)),
             }
-            self.send_again(time_left, answer);
         });
     }
 
@@ -500,12 +521,17 @@ impl Retry {
         }
     }
 
-    /// Sends the call to the present owner of its key. Its commit token is left out, because it may
-    /// be that of a former owner. A query becomes linearizable, so it still sees the token's write.
-    fn send_again(mut self: Box<Self>, time_left: Duration, answer: Responder) {
+    /// Sends the call to the present owner of its key, or fails it with `error` if its time is over.
+    /// Its commit token is left out, because it may be that of a former owner. A query becomes
+    /// linearizable, so it still sees the token's write.
+    fn send_again(mut self: Box<Self>, owner: Option<Sink>, error: Error, answer: Responder) {
+        let time_left = self.time_left();
+        if time_left.is_zero() {
+            return answer.send(Err(error));
+        }
         // A replica that lags may not know yet that it has the key.
         make_linearizable(&mut self.ask);
-        self.sink = self.owner();
+        self.sink = owner;
         self.repeats += 1;
         let call = PendingCall {
             ask: self.ask.clone(),

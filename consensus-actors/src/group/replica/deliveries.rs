@@ -5,10 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_core::{
     Time,
-    client::Ask,
     effects::{Item, Kind},
-    operation_name,
-    replica::GroupCommand,
     server::{Delivery, Input},
     sorted::SortedMap,
 };
@@ -77,15 +74,6 @@ impl ReplicaHost {
         if message.kind() == Kind::SinkMessage {
             self.failures.of_sinks.insert(to, (message, error));
         }
-    }
-
-    /// Returns whether a full outbox could refuse a call, or the batch that it would join now.
-    pub(super) fn may_outbox_refuse(&self, ask: &Ask) -> bool {
-        let (Ask::Command(command) | Ask::Keyed { command, .. }) = ask else { return false };
-        let effects = self.context.kind.state.effects;
-        let may_have_effects = GroupCommand::is_encoded_in(command)
-            || operation_name(command).is_some_and(|name| effects.commands.contains(&name));
-        (effects.outbox.is_some() && may_have_effects) || self.replica().is_outbox_full()
     }
 
     /// Returns whether this node leads, and has a message in its outbox.

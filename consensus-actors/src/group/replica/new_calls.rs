@@ -83,25 +83,18 @@ impl ReplicaHost {
         let PendingCall {
             ask, may_batch, source, age_ms, deadline, answer: caller, parent, ..
         } = call;
-        // A full outbox admits or refuses a batch as a whole, so such a call gets its own entry.
-        let passes_full_outbox = source == Source::Sink && self.may_outbox_refuse(&ask);
-        // A backlog of runs does the same, but admits the starts of some tenants.
-        let may_batch = may_batch
-            && !parent.is_traced()
-            && !passes_full_outbox
-            && !self.replica().has_backlog_of_runs();
+        // A backlog of runs admits the starts of some tenants, but only whole batches.
+        let may_batch = may_batch && !parent.is_traced() && !self.replica().has_backlog_of_runs();
+        let is_from_sink = source == Source::Sink;
         let parent = parent.named_after(&ask);
         if let Some(disk) = &self.on_disk {
             disk.prefetch_for_call(&ask);
         }
-        self.step(now, Input::Call { ask, caller, deadline, may_batch });
+        self.step(now, Input::Call { ask, caller, deadline, may_batch, is_from_sink });
         if may_batch {
             return;
         }
         let Some(Effect::Note(Event::Started(call))) = self.effects.last() else { return };
-        if passes_full_outbox {
-            self.server.set_call_from_sink(*call);
-        }
         if age_ms > 0 {
             self.server.backdate(*call, Duration::from_millis(age_ms.into()));
         }

@@ -165,6 +165,8 @@ impl Encode for Conditions {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend(self.framework_version.to_le_bytes());
         out.extend(self.sync_time_ms.to_le_bytes());
+        // The version that this node can read. A client of release 0.1.4 ignores it.
+        out.extend(consensus_core::replica::FRAMEWORK_VERSION.to_le_bytes());
     }
 }
 

@@ -66,14 +66,16 @@ impl State {
     /// Returns whether a client may put this entry into the log. No single replica may move the
     /// group's time or make it skip an entry.
     pub(super) fn is_allowed(&self, entry: &[u8], is_replica: bool) -> bool {
-        let is_in_range = EnvelopeRef::read(entry).is_ok_and(|envelope| match envelope.body {
-            BodyRef::Open => true,
-            BodyRef::InSession { request, low, .. } => request.max(low).0 <= REQUEST_ID_MAX,
-            // A key in quotes may have each byte escaped.
-            BodyRef::Keyed { key, .. } => key.len() <= 2 * KEY_BYTES_MAX + 2,
-        });
+        let Ok(EnvelopeRef { body, .. }) = EnvelopeRef::read(entry) else { return false };
+        let has_valid_number = body
+            .numbered()
+            .is_none_or(|numbered| numbered.request.max(numbered.low).0 <= REQUEST_ID_MAX);
+        // A key in quotes may have each byte escaped.
+        let has_long_key =
+            matches!(body, BodyRef::Keyed { key, .. } if key.len() > 2 * KEY_BYTES_MAX + 2);
         // Only a leader's check keeps commands that read their index out of batches.
-        is_in_range
+        has_valid_number
+            && !has_long_key
             && !replica::is_marked(entry)
             && replica::Batch::in_entry(entry).is_none()
             && match GroupCommand::in_entry(entry) {

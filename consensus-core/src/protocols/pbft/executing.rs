@@ -133,15 +133,21 @@ impl State {
         }
         match &mut envelope.body {
             BodyRef::Open => self.clients.add_session(client, self.index.next().0),
-            BodyRef::InSession { session, .. } => {
-                if self.clients.has_session(client, session.0) {
+            BodyRef::InSession { numbered, .. } => {
+                if self.clients.has_session(client, numbered.session.0) {
                     return Some(entry.clone());
                 }
-                *session = UNKNOWN_SESSION;
+                numbered.session = UNKNOWN_SESSION;
             }
-            // With the digest of another command, that command's caller would get this one's reply.
-            BodyRef::Keyed { digest, command, .. } => {
+            BodyRef::Keyed { numbered, digest, command, .. } => {
+                // With the digest of another command, that command's caller would get this one's
+                // reply.
                 *digest = keyed_digest(command);
+                if let Some(numbered) = numbered
+                    && !self.clients.has_session(client, numbered.session.0)
+                {
+                    numbered.session = UNKNOWN_SESSION;
+                }
             }
         }
         Some(envelope.encoded().into())

@@ -18,7 +18,7 @@ use super::{
     transition::{PACKED, Transition},
 };
 use crate::{
-    base::codec::{Decode, Encode},
+    base::codec::Encode,
     protocols::sim_hooks::random::Random,
     state::replica::{Body, Envelope, GroupCommand, RequestId},
 };
@@ -253,7 +253,7 @@ impl Forger<'_> {
     /// move the group's time.
     fn bad_request(&mut self) -> Option<Request> {
         let seen = &self.random.pick(self.requests)?.body;
-        let mut envelope = Envelope::decode_all(seen.commands.first()?.clone()).ok()?;
+        let mut envelope = Envelope::of_entry(seen.commands.first()?.clone()).ok()?;
         let Body::InSession { request, low, command, .. } = &mut envelope.body else { return None };
         *request = RequestId(request.0 + 20);
         *low = *request;

@@ -2,6 +2,8 @@
 //!
 //! It takes the attempts of a [`Client`](crate::client::Client), signs them as one request, and
 //! accepts a reply that `f + 1` replicas have signed. Queries of all levels go through the log.
+//!
+//! Commands keep their order without naming predecessors, because only one request is in flight.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -126,7 +128,7 @@ impl RemoteClient {
             |pending: &mut PendingRequest| now >= pending.due && pending.sent >= self.sends;
         if let Some(lost) = self.in_flight.take_if(is_lost) {
             self.sends = SENDS_MAX.min(self.sends * 2);
-            lost.give_up(out);
+            self.give_up(lost, out);
         }
         if self.in_flight.is_none() {
             self.in_flight = self.next_request(wall, out);
@@ -193,6 +195,7 @@ impl RemoteClient {
         if equal < verifier.keyring().one_correct() {
             return;
         }
+        let first_answer = out.len();
         out.extend(pending.attempts.iter().zip(&reply.body.responses).map(|(attempt, bytes)| {
             match Response::decode_all(bytes.clone()) {
                 Ok(response) => Response { attempt: *attempt, ..response },
@@ -201,6 +204,9 @@ impl RemoteClient {
         }));
         self.in_flight = None;
         self.sends = SENDS_MIN;
+        if out.iter().skip(first_answer).any(|response| response.result.is_err()) {
+            self.return_waiting(out);
+        }
     }
 
     /// Counts a replica's report that the log is ahead of the request in flight.
@@ -216,16 +222,23 @@ impl RemoteClient {
         self.number = self.number.max(FIRST_NUMBER_BY_LOG);
         let has_expired = reached.since(pending.request.body.time) > REQUEST_LIFETIME;
         if let Some(expired) = self.in_flight.take_if(|_| has_expired) {
-            expired.give_up(out);
+            self.give_up(expired, out);
         }
     }
-}
 
-impl PendingRequest {
-    /// Gives the calls back with an unknown outcome. They go into a new request.
-    fn give_up(self, out: &mut Vec<Response>) {
-        for attempt in self.attempts {
+    /// Gives the calls of a request back with an unknown outcome. They go into a new request.
+    fn give_up(&mut self, request: PendingRequest, out: &mut Vec<Response>) {
+        for attempt in request.attempts {
             out.push(refused(attempt, SubmitError::LeadershipLost));
+        }
+        self.return_waiting(out);
+    }
+
+    /// Gives back the attempts that did not fit into a request, so that they do not overtake the
+    /// repeats of its commands.
+    fn return_waiting(&mut self, out: &mut Vec<Response>) {
+        for waiting in self.waiting.drain(..) {
+            out.push(refused(waiting.attempt, SubmitError::NotLeader { leader: None }));
         }
     }
 }

@@ -31,8 +31,9 @@ use crate::{
         effects::EffectCommand,
         items::Collected,
         replica::{
-            AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
-            Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, commuting_key,
+            AnyState, Batch, BatchReplies, Body as Stamped, Envelope, EnvelopeRef, GroupCommand,
+            Numbered, Program, Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions,
+            commuting_key,
         },
         reply::encode_reply,
         request::with_key,
@@ -153,7 +154,7 @@ struct Replay<'a> {
     sessions: BTreeMap<SessionId, (WallTime, RequestId)>,
     queries: BTreeMap<Index, Vec<usize>>,
     /// The entries since the last barrier.
-    unsettled: Vec<Envelope>,
+    unsettled: Vec<(WallTime, Option<Numbered>)>,
 }
 
 // With `inline`, a function is compiled only for a program that simulates.
@@ -200,13 +201,17 @@ impl<'a> Replay<'a> {
         }
         let Some(command) = &entry.command else { return Ok(()) };
         let Ok(envelope) = Envelope::of_entry(command.clone()) else { return Ok(()) };
+        let numbered = EnvelopeRef::read(command).ok().and_then(|read| read.body.numbered());
         if commutes {
-            self.unsettled.push(envelope.clone());
+            self.unsettled.push((envelope.at, numbered));
         } else {
             self.now = self.now.max(envelope.at);
         }
         let identity = Identity::of(&envelope.body);
-        let is_alive = self.is_alive(index, &envelope.body, commutes);
+        if envelope.body == Stamped::Open {
+            self.sessions.insert(SessionId::from(index), (self.now, RequestId(1)));
+        }
+        let is_alive = numbered.is_none_or(|numbered| self.is_alive(numbered, commutes));
         let (Stamped::InSession { command, .. } | Stamped::Keyed { command, .. }, Some(identity)) =
             (envelope.body, identity)
         else {
@@ -218,7 +223,7 @@ impl<'a> Replay<'a> {
         if let Err(rejection) = reply
             && is_refusal(*rejection)
         {
-            return if self.may_refuse(*rejection, is_alive, &identity, &command) {
+            return if self.may_refuse(*rejection, is_alive, numbered, &identity, &command) {
                 Ok(())
             } else {
                 let what = format!(
@@ -244,7 +249,7 @@ impl<'a> Replay<'a> {
             let single = command.slice_ref(single);
             let reply = reply.map(Bytes::copy_from_slice);
             if reply != Err(Rejection::KeyReused)
-                || !self.may_refuse(Rejection::KeyReused, true, &own, &single)
+                || !self.may_refuse(Rejection::KeyReused, true, None, &own, &single)
             {
                 self.check_execution(index, own, single, &reply)?;
             }
@@ -292,9 +297,9 @@ impl<'a> Replay<'a> {
     /// Takes the times and the acknowledgements of the entries before a barrier.
     #[inline]
     fn settle(&mut self) {
-        self.now = self.unsettled.iter().map(|envelope| envelope.at).fold(self.now, WallTime::max);
-        for envelope in self.unsettled.drain(..) {
-            if let Stamped::InSession { session, low, .. } = envelope.body {
+        self.now = self.unsettled.iter().map(|(at, _)| *at).fold(self.now, WallTime::max);
+        for (_, numbered) in self.unsettled.drain(..) {
+            if let Some(Numbered { session, low, .. }) = numbered {
                 self.sessions.entry(session).and_modify(|(heard, known_low)| {
                     *heard = self.now;
                     *known_low = (*known_low).max(low);
@@ -305,25 +310,17 @@ impl<'a> Replay<'a> {
 
     /// Records the use of a session. Returns false if the session is unknown or has expired.
     #[inline]
-    fn is_alive(&mut self, index: Index, body: &Stamped, commutes: bool) -> bool {
-        let now = self.now;
-        match body {
-            Stamped::Open => {
-                self.sessions.insert(SessionId::from(index), (now, RequestId(1)));
+    fn is_alive(&mut self, Numbered { session, low, .. }: Numbered, commutes: bool) -> bool {
+        match self.sessions.get_mut(&session) {
+            Some((heard, lowest)) if self.now.since(*heard) <= SESSION_LIFETIME => {
+                *heard = self.now;
+                *lowest = if commutes { *lowest } else { (*lowest).max(low) };
                 true
             }
-            Stamped::InSession { session, low, .. } => match self.sessions.get_mut(session) {
-                Some((heard, lowest)) if now.since(*heard) <= SESSION_LIFETIME => {
-                    *heard = now;
-                    *lowest = if commutes { *lowest } else { (*lowest).max(*low) };
-                    true
-                }
-                Some(_) | None => {
-                    self.sessions.remove(session);
-                    false
-                }
-            },
-            Stamped::Keyed { .. } => true,
+            Some(_) | None => {
+                self.sessions.remove(&session);
+                false
+            }
         }
     }
 
@@ -333,16 +330,14 @@ impl<'a> Replay<'a> {
         &self,
         rejection: Rejection,
         is_alive: bool,
+        numbered: Option<Numbered>,
         identity: &Identity,
         command: &Bytes,
     ) -> bool {
         let other = self.executed.get(identity).is_some_and(|first| first.command != *command);
-        let acknowledged = match identity {
-            Identity::Request(session, request, _) => {
-                self.sessions.get(session).is_some_and(|(_, lowest)| request < lowest)
-            }
-            Identity::Key(_) => false,
-        };
+        let acknowledged = numbered.is_some_and(|Numbered { session, request, .. }| {
+            self.sessions.get(&session).is_some_and(|(_, lowest)| request < *lowest)
+        });
         match rejection {
             Rejection::UnknownSession => !is_alive,
             Rejection::AlreadyAnswered => is_alive && acknowledged,
@@ -350,7 +345,7 @@ impl<'a> Replay<'a> {
             // How far a client may run ahead is not checked here.
             Rejection::SessionWindow => true,
             // The command is sent again.
-            Rejection::Locked => true,
+            Rejection::Locked | Rejection::OutOfTurn => true,
             // Simulated clients never use a request number twice, and send only valid commands.
             Rejection::RequestReused
             | Rejection::Malformed
@@ -375,7 +370,7 @@ impl<'a> Replay<'a> {
             Ok(command) if calls.is_none() => return Ok(self.apply_to_group(index, command)),
             Ok(_) | Err(_) => None,
         };
-        let now = self.unsettled.last().map_or(self.now, |envelope| envelope.at.max(self.now));
+        let now = self.unsettled.last().map_or(self.now, |(at, _)| self.now.max(*at));
         let group = self.group;
         let Versions { framework, program } = self.versions;
         let counter =
@@ -745,6 +740,7 @@ fn is_refusal(rejection: Rejection) -> bool {
         | Rejection::ReplyTooLarge
         | Rejection::ReplyDropped => false,
         Rejection::Malformed
+        | Rejection::OutOfTurn
         | Rejection::UnknownSession
         | Rejection::AlreadyAnswered
         | Rejection::SessionWindow

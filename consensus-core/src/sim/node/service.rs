@@ -212,6 +212,7 @@ impl<P: LogProtocol> World<'_, P> {
             caller,
             deadline: Some(deadline),
             may_batch,
+            is_from_sink: false,
         });
     }
 

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, mem};
 use bytes::Bytes;
 
 use super::{
-    AnyState, BodyRef, Commands, EnvelopeRef, Read, Rejection, Replica, Reply, RequestId,
-    SESSION_WINDOW, SessionId,
+    AnyState, BodyRef, Commands, EnvelopeRef, Numbered, Predecessor, Read, Rejection, Replica,
+    Reply, RequestId, SESSION_WINDOW, SessionId,
     envelope::COMMUTES,
     sessions::{RequestCheck, digest},
     with_key_of,
@@ -21,6 +21,9 @@ use crate::base::time::WallTime;
 /// So many bytes of replies count as one more entry, so that a barrier comes earlier.
 const WEIGHT_BYTES: usize = 4 << 10;
 
+/// The digest of each command and its reply, by idempotency key.
+type UnsettledKeys = BTreeMap<Vec<u8>, (u128, Reply)>;
+
 /// What the entries since the last barrier have left for the next one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unsettled {
@@ -29,8 +32,7 @@ pub(super) struct Unsettled {
     /// The digest of each command and its reply, by request and hash of the state's key. A faulty
     /// client may use one number for two keys, which have no order.
     replies: BTreeMap<(SessionId, RequestId, u64), (u64, Reply)>,
-    /// The digest of each command and its reply, by idempotency key.
-    pub(super) keys: BTreeMap<Vec<u8>, (u128, Reply)>,
+    pub(super) keys: UnsettledKeys,
     weight: usize,
 }
 
@@ -102,48 +104,80 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Reply {
         let mut unsettled = self.unsettled.take().unwrap_or_default();
         unsettled.now = unsettled.now.max(envelope.at);
-        // The command and the transactions that it affects see the same time everywhere.
-        let seen_time = self.now.max(envelope.at);
-
-        let reply = match envelope.body {
-            BodyRef::Open => Err(Rejection::Malformed),
-            BodyRef::InSession { session, request, low, command } => {
-                let acknowledged = unsettled.acknowledged.entry(session).or_default();
-                *acknowledged = low.max(*acknowledged);
-                // The session learns of the acknowledgement only at the barrier.
-                let session_low = RequestId(0);
-                // The session's window moves at barriers, so that of the request counts.
-                let is_in_window = request.0.saturating_sub(low.0) < SESSION_WINDOW;
-                match self.sessions.check(session, request, session_low, command, self.now) {
-                    RequestCheck::Fresh | RequestCheck::Refused(Rejection::SessionWindow)
-                        if is_in_window =>
-                    {
-                        let identity = (session, request, key_hash);
-                        let execute = || self.execute_at(seen_time, read, command);
-                        once(&mut unsettled.replies, identity, digest(command), execute)
-                            .unwrap_or(Err(Rejection::RequestReused))
-                    }
-                    RequestCheck::Fresh => Err(Rejection::SessionWindow),
-                    RequestCheck::Repeated(reply) => reply,
-                    RequestCheck::Refused(rejection) => Err(rejection),
-                }
+        let reply = match envelope.body.numbered() {
+            Some(numbered) => {
+                self.apply_commuting_in_session(&mut unsettled, key_hash, numbered, envelope, read)
             }
-            BodyRef::Keyed { key, digest, command } => {
-                self.expire_keys();
-                let key = self.stored_key(key, command).into_owned();
-                match self.first_reply(&key, digest, command) {
-                    Some(reply) => reply,
-                    None => {
-                        let execute = || self.execute_at(seen_time, read, command);
-                        once(&mut unsettled.keys, key, digest, execute)
-                            .unwrap_or(Err(Rejection::KeyReused))
-                    }
-                }
-            }
+            None => self.apply_commuting_body(&mut unsettled.keys, envelope, read),
         };
         unsettled.weight += 1 + reply.as_ref().map_or(0, Bytes::len) / WEIGHT_BYTES;
         self.unsettled = Some(unsettled);
         reply
+    }
+
+    /// Executes a marked request, unless it is a repeat or would overtake a predecessor.
+    fn apply_commuting_in_session(
+        &mut self,
+        Unsettled { acknowledged, replies, keys, .. }: &mut Unsettled,
+        key_hash: u64,
+        Numbered { session, request, low }: Numbered,
+        envelope: EnvelopeRef<'_>,
+        read: Read,
+    ) -> Reply {
+        let command = envelope.body.command().unwrap_or_default();
+        let acknowledged = acknowledged.entry(session).or_default();
+        *acknowledged = low.max(*acknowledged);
+        // The session learns of the acknowledgement only at the barrier.
+        let session_low = RequestId(0);
+        // The session's window moves at barriers, so that of the request counts.
+        let is_in_window = request.0.saturating_sub(low.0) < SESSION_WINDOW;
+        match self.sessions.check(session, request, session_low, command, self.now) {
+            RequestCheck::Fresh | RequestCheck::Refused(Rejection::SessionWindow)
+                if is_in_window => {}
+            RequestCheck::Fresh => return Err(Rejection::SessionWindow),
+            RequestCheck::Repeated(reply) => return reply,
+            RequestCheck::Refused(rejection) => return Err(rejection),
+        }
+
+        // Only the replies for the same key are equal on all replicas.
+        let has_ended =
+            |earlier: Predecessor| match replies.get(&(session, earlier.request, key_hash)) {
+                Some((_, reply)) => earlier.has_ended_with(reply),
+                None => self.sessions.has_ended(session, earlier),
+            };
+        let has_turn = envelope.predecessors.iter().all(has_ended);
+        let execute = || {
+            if !has_turn {
+                return Err(Rejection::OutOfTurn);
+            }
+            self.apply_commuting_body(keys, envelope, read)
+        };
+        once(replies, (session, request, key_hash), digest(command), execute)
+            .unwrap_or(Err(Rejection::RequestReused))
+    }
+
+    /// Executes a marked command, unless its idempotency key shows it as a repeat.
+    fn apply_commuting_body(
+        &mut self,
+        keys: &mut UnsettledKeys,
+        envelope: EnvelopeRef<'_>,
+        read: Read,
+    ) -> Reply {
+        // The command and the transactions that it affects see the same time everywhere.
+        let seen_time = self.now.max(envelope.at);
+        match envelope.body {
+            BodyRef::Open => Err(Rejection::Malformed),
+            BodyRef::InSession { command, .. } => self.execute_at(seen_time, read, command),
+            BodyRef::Keyed { key, digest, command, .. } => {
+                self.expire_keys();
+                let key = self.stored_key(key, command).into_owned();
+                if let Some(reply) = self.first_reply(&key, digest, command) {
+                    return reply;
+                }
+                let execute = || self.execute_at(seen_time, read, command);
+                once(keys, key, digest, execute).unwrap_or(Err(Rejection::KeyReused))
+            }
+        }
     }
 
     /// Executes a command that sees the time `at`, and leaves the time in the log as it was.
@@ -189,7 +223,7 @@ fn once<K: Ord, D: PartialEq>(
     }
     let reply = execute();
     // Such a command has changed nothing, and may succeed later.
-    if !matches!(reply, Err(Rejection::Locked | Rejection::NotYet)) {
+    if !matches!(reply, Err(Rejection::Locked | Rejection::NotYet | Rejection::OutOfTurn)) {
         replies.insert(identity, (digest, reply.clone()));
     }
     Some(reply)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::Predecessors;
 use crate::{
     base::{
         codec::{Decode, DecodeError, Encode, put_bytes, put_u64},
@@ -23,6 +24,15 @@ pub(super) const COMMUTES: u8 = 0x10;
 /// The bit in the first byte of a request that a sink makes. No entry in a log has it.
 pub(crate) const FROM_SINK: u8 = 0x20;
 
+/// The bit in the first byte of an entry that has [`Predecessors`] after its time.
+const HAS_PREDECESSORS: u8 = 0x40;
+
+/// The first byte of a command that has both an idempotency key and a number in a session.
+const KEYED_IN_SESSION: u8 = 4;
+
+/// An entry with one of these bits is ordered among those of its client.
+const ORDERED: u8 = HAS_PREDECESSORS | KEYED_IN_SESSION;
+
 /// A client's session: the index of the entry that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
@@ -37,7 +47,36 @@ impl From<Index> for SessionId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// A command as it is stored in the log. It is encoded once, where it is created.
+/// The number of a request in its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Numbered {
+    pub(crate) session: SessionId,
+    pub(crate) request: RequestId,
+    /// The oldest request for which the client has no reply yet.
+    pub(crate) low: RequestId,
+}
+
+impl Numbered {
+    const BYTES: usize = 24;
+
+    fn encode(self, out: &mut Vec<u8>) {
+        put_u64(out, self.session.0);
+        put_u64(out, self.request.0);
+        put_u64(out, self.low.0);
+    }
+
+    #[inline]
+    fn read(input: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
+        let (session, rest) = number(input)?;
+        let (request, rest) = number(rest)?;
+        let (low, rest) = number(rest)?;
+        let numbered =
+            Self { session: SessionId(session), request: RequestId(request), low: RequestId(low) };
+        Ok((numbered, rest))
+    }
+}
+
+/// A command as it is stored in the log, without what orders it among those of its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// The time when the command was created, by the clocks of the voters: see
@@ -108,17 +147,27 @@ impl Envelope {
 }
 
 impl Envelope {
+    /// Returns an encoded envelope without what orders it among the commands of its client. Release
+    /// 0.1.4 cannot read that part.
+    #[inline]
+    pub fn unordered(encoded: Bytes) -> Bytes {
+        if encoded.first().is_none_or(|tag| tag & ORDERED == 0) {
+            return encoded;
+        }
+        Self::of_entry(encoded.clone()).map_or(encoded, |envelope| envelope.encoded().into())
+    }
+
     fn borrowed(&self) -> EnvelopeRef<'_> {
         let body = match &self.body {
             Body::Open => BodyRef::Open,
-            Body::InSession { session, request, low, command } => {
-                BodyRef::InSession { session: *session, request: *request, low: *low, command }
+            &Body::InSession { session, request, low, ref command } => {
+                BodyRef::InSession { numbered: Numbered { session, request, low }, command }
             }
             Body::Keyed { key, digest, command } => {
-                BodyRef::Keyed { key, digest: *digest, command }
+                BodyRef::Keyed { numbered: None, key, digest: *digest, command }
             }
         };
-        EnvelopeRef { at: self.at, body }
+        EnvelopeRef { at: self.at, predecessors: Predecessors::default(), body }
     }
 }
 
@@ -134,35 +183,33 @@ impl Encode for Envelope {
 
 impl Encode for EnvelopeRef<'_> {
     fn size_hint(&self) -> usize {
-        match self.body {
-            BodyRef::Open => 9,
-            BodyRef::InSession { command, .. } => 33 + command.len(),
-            BodyRef::Keyed { key, command, .. } => 29 + key.len() + command.len(),
-        }
+        let number_bytes = self.body.numbered().map_or(0, |_| Numbered::BYTES);
+        let body_bytes = match self.body {
+            BodyRef::Open => 0,
+            BodyRef::InSession { command, .. } => command.len(),
+            BodyRef::Keyed { key, command, .. } => 20 + key.len() + command.len(),
+        };
+        9 + self.predecessors.encoded_len() + number_bytes + body_bytes
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        match self.body {
-            BodyRef::Open => {
-                out.push(1);
-                put_u64(out, self.at.0);
-            }
-            BodyRef::InSession { session, request, low, command } => {
-                out.push(2);
-                put_u64(out, self.at.0);
-                put_u64(out, session.0);
-                put_u64(out, request.0);
-                put_u64(out, low.0);
-                out.extend_from_slice(command);
-            }
-            BodyRef::Keyed { key, digest, command } => {
-                out.push(3);
-                put_u64(out, self.at.0);
-                put_bytes(out, key);
-                out.extend_from_slice(&digest.to_le_bytes());
-                out.extend_from_slice(command);
-            }
+        let tag = match self.body {
+            BodyRef::Open => 1,
+            BodyRef::InSession { .. } => 2,
+            BodyRef::Keyed { numbered: None, .. } => 3,
+            BodyRef::Keyed { numbered: Some(_), .. } => KEYED_IN_SESSION,
+        };
+        out.push(if self.predecessors.is_empty() { tag } else { tag | HAS_PREDECESSORS });
+        put_u64(out, self.at.0);
+        self.predecessors.encode(out);
+        if let Some(numbered) = self.body.numbered() {
+            numbered.encode(out);
         }
+        if let BodyRef::Keyed { key, digest, .. } = self.body {
+            put_bytes(out, key);
+            out.extend_from_slice(&digest.to_le_bytes());
+        }
+        out.extend_from_slice(self.body.command().unwrap_or_default());
     }
 }
 
@@ -170,6 +217,8 @@ impl Encode for EnvelopeRef<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EnvelopeRef<'a> {
     pub(crate) at: WallTime,
+    /// They count only for a body that has a number in a session.
+    pub(crate) predecessors: Predecessors<'a>,
     pub(crate) body: BodyRef<'a>,
 }
 
@@ -177,8 +226,17 @@ pub(crate) struct EnvelopeRef<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BodyRef<'a> {
     Open,
-    InSession { session: SessionId, request: RequestId, low: RequestId, command: &'a [u8] },
-    Keyed { key: &'a [u8], digest: u128, command: &'a [u8] },
+    InSession {
+        numbered: Numbered,
+        command: &'a [u8],
+    },
+    /// It needs a number only to have predecessors, or to be one.
+    Keyed {
+        numbered: Option<Numbered>,
+        key: &'a [u8],
+        digest: u128,
+        command: &'a [u8],
+    },
 }
 
 impl<'a> BodyRef<'a> {
@@ -187,6 +245,15 @@ impl<'a> BodyRef<'a> {
         match self {
             Self::InSession { command, .. } | Self::Keyed { command, .. } => Some(command),
             Self::Open => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn numbered(&self) -> Option<Numbered> {
+        match self {
+            Self::Open => None,
+            Self::InSession { numbered, .. } => Some(*numbered),
+            Self::Keyed { numbered, .. } => *numbered,
         }
     }
 }
@@ -208,29 +275,35 @@ impl<'a> EnvelopeRef<'a> {
     pub(crate) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
         let (tag, rest) = envelope.split_first().ok_or(DecodeError::Truncated)?;
         let (at, rest) = number(rest)?;
-        let body = match tag & !COMMUTES {
+        let (predecessors, rest) = match tag & HAS_PREDECESSORS {
+            0 => (Predecessors::default(), rest),
+            _ => Predecessors::read(rest)?,
+        };
+        let body = match tag & !(COMMUTES | HAS_PREDECESSORS) {
             1 if rest.is_empty() => BodyRef::Open,
             1 => return Err(DecodeError::Trailing),
             2 => {
-                let (session, rest) = number(rest)?;
-                let (request, rest) = number(rest)?;
-                let (low, command) = number(rest)?;
-                let session = SessionId(session);
-                let request = RequestId(request);
-                let low = RequestId(low);
-                BodyRef::InSession { session, request, low, command }
+                let (numbered, command) = Numbered::read(rest)?;
+                BodyRef::InSession { numbered, command }
             }
-            3 => {
-                let (length, rest) = chunk(rest)?;
-                let key = rest.split_at_checked(u32::from_le_bytes(length) as usize);
-                let (key, rest) = key.ok_or(DecodeError::Truncated)?;
-                let (digest, command) = chunk(rest)?;
-                BodyRef::Keyed { key, digest: u128::from_le_bytes(digest), command }
+            3 => read_keyed(None, rest)?,
+            KEYED_IN_SESSION => {
+                let (numbered, rest) = Numbered::read(rest)?;
+                read_keyed(Some(numbered), rest)?
             }
             _ => return Err(DecodeError::UnknownTag { what: "envelope", tag: *tag }),
         };
-        Ok(Self { at: WallTime(at), body })
+        Ok(Self { at: WallTime(at), predecessors, body })
     }
+}
+
+#[inline]
+fn read_keyed(numbered: Option<Numbered>, input: &[u8]) -> Result<BodyRef<'_>, DecodeError> {
+    let (length, rest) = chunk(input)?;
+    let key = rest.split_at_checked(u32::from_le_bytes(length) as usize);
+    let (key, rest) = key.ok_or(DecodeError::Truncated)?;
+    let (digest, command) = chunk(rest)?;
+    Ok(BodyRef::Keyed { numbered, key, digest: u128::from_le_bytes(digest), command })
 }
 
 #[inline]
@@ -244,10 +317,10 @@ fn chunk<const LENGTH: usize>(input: &[u8]) -> Result<([u8; LENGTH], &[u8]), Dec
 }
 
 impl Decode for Envelope {
-    /// Reads an envelope that must fill `input` to its end.
+    /// Reads an envelope that must fill `input` to its end, and has nothing that this type lacks.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         match input.first() {
-            Some(&tag) if tag & COMMUTES != 0 => {
+            Some(&tag) if tag & (COMMUTES | ORDERED) != 0 => {
                 Err(DecodeError::UnknownTag { what: "envelope", tag })
             }
             Some(_) | None => Self::of_entry(std::mem::take(input)),
@@ -256,18 +329,18 @@ impl Decode for Envelope {
 }
 
 impl Envelope {
-    /// Reads the envelope in an entry of a log, which may be [marked](super::marked).
+    /// Reads the envelope in an entry of a log, which may be [marked](super::marked) or ordered.
     ///
     /// # Errors
     /// The entry is no envelope.
     pub fn of_entry(all: Bytes) -> Result<Self, DecodeError> {
-        let EnvelopeRef { at, body } = EnvelopeRef::read(&all)?;
+        let EnvelopeRef { at, body, .. } = EnvelopeRef::read(&all)?;
         let body = match body {
             BodyRef::Open => Body::Open,
-            BodyRef::InSession { session, request, low, command } => {
+            BodyRef::InSession { numbered: Numbered { session, request, low }, command } => {
                 Body::InSession { session, request, low, command: all.slice_ref(command) }
             }
-            BodyRef::Keyed { key, digest, command } => {
+            BodyRef::Keyed { key, digest, command, .. } => {
                 Body::Keyed { key: all.slice_ref(key), digest, command: all.slice_ref(command) }
             }
         };
@@ -278,6 +351,35 @@ impl Envelope {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::replica::Predecessor;
+
+    // Goal: predecessors and the number of a keyed command are read as they were written, and a
+    // peer of release 0.1.4 gets the envelope without them.
+    #[test]
+    fn order_is_kept_or_left_out() {
+        let mut list = Vec::new();
+        let named = [(5, 0), (u64::MAX, 64)].map(|(request, batch_length)| Predecessor {
+            request: RequestId(request),
+            batch_length,
+        });
+        named.iter().for_each(|predecessor| predecessor.append_to(&mut list));
+        let numbered = Numbered { session: SessionId(7), request: RequestId(9), low: RequestId(5) };
+        let keyed = |numbered| BodyRef::Keyed { numbered, key: b"key", digest: 3, command: b"add" };
+        let plain = BodyRef::InSession { numbered, command: b"add" };
+        for (body, former) in [(plain, plain), (keyed(Some(numbered)), keyed(None))] {
+            let envelope = EnvelopeRef { at: WallTime(1), predecessors: Predecessors(&list), body };
+            let encoded = envelope.encoded();
+            assert_eq!(encoded.len(), envelope.size_hint());
+            assert_eq!(EnvelopeRef::read(&encoded), Ok(envelope));
+            assert_eq!(Vec::from_iter(envelope.predecessors.iter()), named);
+            for length in 0..encoded.len() - b"add".len() {
+                assert_eq!(EnvelopeRef::read(&encoded[..length]), Err(DecodeError::Truncated));
+            }
+            let former =
+                EnvelopeRef { predecessors: Predecessors::default(), body: former, ..envelope };
+            assert_eq!(Envelope::unordered(encoded.into()), former.encoded());
+        }
+    }
 
     // Goal: the leader replaces a time that is later than its own, or more than a second earlier.
     #[test]

@@ -8,8 +8,9 @@
 //!
 //! A session is opened by an entry of the log, and its id is the index of that entry. A request is
 //! executed if the session has no reply for it and its number is not below those that the client
-//! has acknowledged. Requests may arrive in any order. Sessions and idempotency keys expire by the
-//! time in the log. Requests of an expired session are refused.
+//! has acknowledged. Requests may arrive in any order, but one that names predecessors is executed
+//! only after them. Sessions and idempotency keys expire by the time in the log. Requests of an
+//! expired session are refused.
 //!
 //! A command is put into an [`Envelope`] where it is created, and the envelope is stored in the log
 //! unchanged, except for its time. The leader corrects a wrong time ([`VoterClocks`]), so that one
@@ -35,6 +36,7 @@ mod lookups;
 mod number_jump;
 mod observer;
 mod pages;
+mod predecessors;
 mod reading;
 mod receipts;
 pub(crate) mod repair;
@@ -60,7 +62,7 @@ pub use commuting::marked;
 pub(crate) use commuting::{commuting_key, is_marked, key_hash};
 pub use disk::StoredStates;
 pub use envelope::{Body, Envelope, RequestId, SessionId};
-pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK};
+pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK, Numbered};
 pub use group_command::GroupCommand;
 pub(crate) use group_command::check_each;
 pub use keys::{
@@ -70,6 +72,7 @@ pub(crate) use keys::{scoped_to_state, without_scope};
 pub(crate) use observer::Observation;
 pub use observer::key_and_operation;
 pub(crate) use pages::CopyCursor;
+pub(crate) use predecessors::{Predecessor, Predecessors};
 pub use saved::SaveError;
 pub(crate) use saved::skip_tables;
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW};
@@ -463,20 +466,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // Time in the log never goes back, even if the clocks of the nodes that stamped the entries
         // differ.
         self.now = self.now.max(envelope.at);
-        Some(self.apply_body(decided, envelope.body, read))
+        Some(match envelope.body.numbered() {
+            Some(numbered) => self.apply_in_session(numbered, envelope, read),
+            None => self.apply_body(envelope.body, read),
+        })
     }
 
-    /// Opens a session, or executes a command unless its session or its key shows it as a repeat.
-    fn apply_body(&mut self, decided: &Decided, body: BodyRef<'_>, read: Read) -> Reply {
+    /// Opens a session, or executes a command unless its idempotency key shows it as a repeat.
+    #[inline]
+    fn apply_body(&mut self, body: BodyRef<'_>, read: Read) -> Reply {
         match body {
             BodyRef::Open => {
-                let session = self.sessions.open(decided.index, self.now);
+                let session = self.sessions.open(self.applied, self.now);
                 Ok(Bytes::copy_from_slice(&session.0.to_le_bytes()))
             }
-            BodyRef::InSession { session, request, low, command } => {
-                self.apply_in_session(session, request, low, command, read)
-            }
-            BodyRef::Keyed { key, digest, command } => {
+            BodyRef::InSession { command, .. } => self.execute(read, command),
+            BodyRef::Keyed { key, digest, command, .. } => {
                 self.apply_keyed(key, digest, command, |replica| replica.execute(read, command))
             }
         }
@@ -504,17 +509,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
         continues
     }
 
+    /// Executes a request, unless it is a repeat or would overtake a predecessor.
     fn apply_in_session(
         &mut self,
-        session: SessionId,
-        request: RequestId,
-        low: RequestId,
-        command: &[u8],
+        Numbered { session, request, low }: Numbered,
+        envelope: EnvelopeRef<'_>,
         read: Read,
     ) -> Reply {
+        let command = envelope.body.command().unwrap_or_default();
         match self.sessions.check(session, request, low, command, self.now) {
             RequestCheck::Fresh => {
-                let reply = self.execute(read, command);
+                let has_ended = |earlier| self.sessions.has_ended(session, earlier);
+                let has_turn = envelope.predecessors.iter().all(has_ended);
+                if !has_turn && !self.bugs.has(Mutant::PredecessorsIgnored) {
+                    return Err(Rejection::OutOfTurn);
+                }
+                let reply = self.apply_body(envelope.body, read);
                 // A locked command has changed nothing, and is sent again.
                 if !matches!(reply, Err(Rejection::Locked)) {
                     self.sessions.remember(session, request, command, reply.clone());

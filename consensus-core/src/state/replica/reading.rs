@@ -327,7 +327,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if !are_keys_many && self.machine.own_keys(self.now) < limit {
             return false;
         }
-        let Ok(EnvelopeRef { at, body }) = EnvelopeRef::read(entry) else { return false };
+        let Ok(EnvelopeRef { at, body, .. }) = EnvelopeRef::read(entry) else { return false };
         let now = self.now.max(at);
         let Some(command) = body.command() else { return false };
         let is_full_for = |key: &[u8]| {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 #[cfg(feature = "mutants")]
 use super::wrong;
-use super::{Rejection, Reply, RequestId, SessionId};
+use super::{Predecessor, Rejection, Reply, RequestId, SessionId};
 use crate::{
     base::{
         bug_switch::{Bugs, mutant},
@@ -175,6 +175,15 @@ impl Sessions {
         let check = session.check(request, command);
         mutant! { let check = wrong::executed_again(self.bugs, check) }
         check
+    }
+
+    /// Returns whether a session shows that a request has ended. It does not if the reply was
+    /// acknowledged, because the client may have given that request another number.
+    pub(super) fn has_ended(&self, id: SessionId, earlier: Predecessor) -> bool {
+        let Some(session) = self.table.get(&id) else { return false };
+        let position = session.position(earlier.request);
+        let kept = position.and_then(|position| session.replies.get(position)?.as_ref());
+        kept.is_some_and(|(_, reply)| earlier.has_ended_with(reply))
     }
 
     /// Keeps the reply to a request until its client acknowledges it.

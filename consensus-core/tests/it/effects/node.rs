@@ -173,7 +173,13 @@ impl Node {
     }
 
     pub(super) fn call(&mut self, ask: Ask) {
-        self.step(Input::Call { ask, caller: (), deadline: None, may_batch: false });
+        self.step(Input::Call {
+            ask,
+            caller: (),
+            deadline: None,
+            may_batch: false,
+            is_from_sink: false,
+        });
     }
 
     pub(super) fn run(&mut self, key: &str, steps: impl Into<Vec<Step>>) {

@@ -1,6 +1,7 @@
 //! Tests of transactions across groups: numbered scenarios, and the parts that take part in them.
 
 mod checks;
+mod command_order;
 mod coordinators;
 mod encodings;
 mod groups;

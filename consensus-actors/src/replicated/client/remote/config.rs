@@ -4,7 +4,7 @@ use std::{iter, sync::Arc, time::Duration};
 
 use consensus_core::{
     GroupId, Outcome, Time, WallTime,
-    client::{Ask, CallError, Client, RetryTimes},
+    client::{Ask, CallError, Client, RetryTimes, Terms},
     internal::Ending,
     sorted::SortedMap,
 };
@@ -159,12 +159,10 @@ impl ClientConfig {
         now: Time,
         wall: WallTime,
     ) {
-        let deadline = now + deadline.unwrap_or(DEFAULT_DEADLINE);
+        let terms = Terms::new(wall, now + deadline.unwrap_or(DEFAULT_DEADLINE));
         let started = match ask {
-            Ask::Command(command) if may_batch => {
-                client.call_in_batch(command, answer, wall, deadline)
-            }
-            ask => client.call(ask, answer, wall, deadline).map(drop),
+            Ask::Command(command) if may_batch => client.call_in_batch(command, answer, terms),
+            ask => client.call(ask, answer, terms).map(drop),
         };
         if let Err((error, mut answer)) = started {
             gate.finish(now, &mut answer, Ending::Failed);

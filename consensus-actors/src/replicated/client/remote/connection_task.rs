@@ -66,6 +66,8 @@ pub(crate) struct ConnectionTask {
     search: Option<GroupSearch>,
     /// Whether the connected node has reported that the group knows batches.
     sends_batches: bool,
+    /// The versions that the connected node can read.
+    node_versions: Versions,
     moves: Vec<Move>,
     effects: Vec<ClientEffect<Caller>>,
 }
@@ -87,6 +89,7 @@ impl ConnectionTask {
             waiting: VecDeque::new(),
             search: None,
             sends_batches: false,
+            node_versions: Versions::FLOOR,
             moves: Vec::new(),
             effects: Vec::new(),
         }
@@ -192,6 +195,7 @@ impl ConnectionTask {
         self.config.key_lifetime = host.key_lifetime;
         self.errors.clear();
         self.sends_batches = false;
+        self.node_versions = Versions::FLOOR;
         if let Some((found, _)) = self.search.take() {
             found.send(Ok(())).ok();
         }
@@ -238,8 +242,10 @@ impl ConnectionTask {
                 Kind::Release => {
                     let versions = Versions::of_framework(take_u32(&mut item.bytes)?);
                     self.sends_batches = versions.has_batches();
-
                     self.gate.sync_time_ms = take_u32(&mut item.bytes)?;
+                    // The item of release 0.1.4 ends here.
+                    let known = take_u32(&mut item.bytes);
+                    self.node_versions = known.map_or(Versions::FLOOR, Versions::of_framework);
                 }
                 Kind::Message
                 | Kind::Request
@@ -308,7 +314,7 @@ impl ConnectionTask {
     }
 
     fn write(&mut self) {
-        let Self { connection, waiting, config, .. } = self;
+        let Self { connection, waiting, config, node_versions, .. } = self;
         let Some(framed) = connection.writable() else { return };
         // Such a request may wait long. The node would count the rest of its frame for that time.
         if let Some(request) = self.node_calls.next_request(self.client.leader().is_some()) {
@@ -322,7 +328,10 @@ impl ConnectionTask {
             let mut room = BATCH_BYTES;
             for place in 0..REQUESTS_MAX {
                 let fits = |next: &mut Attempted| place == 0 || next.request.size() <= room;
-                let Some(next) = waiting.pop_front_if(fits) else { break };
+                let Some(mut next) = waiting.pop_front_if(fits) else { break };
+                if !node_versions.orders_commands() {
+                    next.request = next.request.unordered();
+                }
                 room = room.saturating_sub(next.request.size());
                 put_item(body, config.group, Kind::Request, &next);
             }

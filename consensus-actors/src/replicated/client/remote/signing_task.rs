@@ -233,7 +233,8 @@ impl SigningTask {
         for effect in self.effects.drain(..) {
             match effect {
                 ClientEffect::Request { attempt, request, .. } => {
-                    signing.push(Attempted { attempt, request })
+                    // No single replica can be trusted to say which version the group has.
+                    signing.push(Attempted { attempt, request: request.unordered() })
                 }
                 ClientEffect::Finish { mut caller, result, .. } => {
                     self.gate.finish(now, &mut caller, ending_of(&result));

@@ -11,6 +11,7 @@ use tokio::{
 };
 
 use super::{
+    bursts,
     desks::Desks,
     erasure,
     lookups::{find_transaction, look_up},
@@ -300,11 +301,13 @@ impl Caller {
             };
             let key = Key { family: 0, ..self.random.pick(&service.keys()) };
             let account = connected.at(service.text_of(key));
+            let families = std::slice::from_ref(connected);
             let done = match self.random.between(0, 11) {
-                0 => transfer(&service, std::slice::from_ref(connected), &mut self.random).await,
-                1 => scan(&service, std::slice::from_ref(connected), 0, &mut self.random).await,
+                0 => transfer(&service, families, &mut self.random).await,
+                1 => scan(&service, families, 0, &mut self.random).await,
                 2 => watch(&service, &account, key).await,
-                3..=6 => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
+                3 => bursts::to_accounts(&service, families, key, &mut self.random).await,
+                4..=6 => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
                 7 => look_up(&service, connected, 0, &mut self.random).await,
                 _ => {
                     let query = account.end();
@@ -361,6 +364,10 @@ pub(super) async fn call_key(
             service.model.borrow_mut().refuse(id);
             assert_eq!(account.regret(id).await?, Err(id));
             Ok("atomic command that fails")
+        }
+        Work::Note if random.chance(300) => {
+            let burst = bursts::to_accounts(&service, &handles.families, key, &mut random);
+            burst.await.map(|()| "command")
         }
         Work::Note | Work::NoteOnce | Work::Connect => {
             send(Effect::None, "command", &|id| account.note(id)).await

@@ -19,6 +19,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("backup abandoned", 20),
     ("backup in haste", 15),
     ("bad network", 150),
+    ("burst of commands", 3_000),
     ("call not applied", 5_000),
     ("call of an external client", 10_000),
     ("call of unknown outcome", 500),

@@ -30,6 +30,7 @@
 mod absence;
 mod aftermath;
 mod archives;
+mod bursts;
 mod callers;
 mod careless;
 mod coverage;

@@ -3,13 +3,14 @@
 //! No transaction or split touches this group, so its checks are stricter than those of accounts.
 //! Each call must end by its deadline, and may fail only in a few ways.
 
-use std::{rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use consensus_actors::{Code, Result};
 use consensus_core::Outcome;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    bursts,
     callers::write,
     model::{Effect, Key},
     program::{NAMES, Receipt},
@@ -77,9 +78,26 @@ impl NameCaller {
             0..40 => drop(self.read(random.fork()).await),
             40..72 => drop(self.add().await),
             72..92 => self.add_once(random).await,
-            // Calls at the same time share a batch, and the session is opened while they wait.
-            _ => drop(join_all((0..6).map(|_| self.add())).await),
+            _ => self.add_burst(random).await,
         }
+    }
+
+    /// Adds names without waiting for the answers. The session may be opened while they wait.
+    async fn add_burst(&self, random: &mut Random) {
+        let results = Rc::new(RefCell::new(Vec::new()));
+        let add_at = async |time| {
+            sleep(time).await;
+            let results = Rc::clone(&results);
+            self.run(async move |caller| {
+                let send = async |name| caller.send(name).await;
+                let result = write(&caller.service, Key::NAMES, Effect::None, send).await;
+                results.borrow_mut().push((Key::NAMES, result.clone()));
+                result.map(drop)
+            })
+            .await
+        };
+        join_all(bursts::draw_times(random).into_iter().map(add_at)).await;
+        drop(bursts::check(&self.service, results.take()));
     }
 
     /// Adds a new name. Like the other calls, this returns `None` if the caller dies.
