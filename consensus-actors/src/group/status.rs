@@ -242,6 +242,14 @@ impl GroupStatus {
         lock(&self.quorum_rule).as_ref()?.expected(voters)
     }
 
+    /// Returns how many of these voters must take part in a commit.
+    pub(crate) fn commit_quorum(&self, voters: &Members) -> usize {
+        if let Some(keys) = self.epoch_keys() {
+            return keys.keyring().quorum();
+        }
+        self.quorum_sizes(voters).map_or_else(|| voters.majority(), |sizes| sizes.accept())
+    }
+
     pub(crate) fn set_paused_for_change(&self, is_paused: bool) {
         self.is_paused_for_change.store(is_paused, Ordering::Relaxed);
     }

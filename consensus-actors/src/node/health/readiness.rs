@@ -178,9 +178,7 @@ pub(in crate::node) fn obstacle(
     if group.is_eventual() || voters.is_empty() {
         return None;
     }
-    let phase2 = || group.log.status.quorum_sizes(voters).map(|sizes| sizes.accept());
-    let quorum = byzantine.as_ref().map(|byzantine| byzantine.keys.keyring().quorum());
-    let quorum = quorum.or_else(phase2).unwrap_or_else(|| voters.majority());
+    let quorum = group.log.status.commit_quorum(voters);
     let has_bad_disk = |voter: &NodeId| match peers.get(voter) {
         Some(peer) => peer.disk != DiskHealth::Writable,
         None => *voter == node.id && node.records.disk_health() != DiskHealth::Writable,

@@ -32,7 +32,7 @@ const DISK_CHECK: Duration = Duration::from_secs(1);
 
 /// Prepares the end of the node. Only its snapshots may take longer than `grace`. Returns true if
 /// everything that was queued for the disk has been written.
-pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
+pub(super) async fn prepare(shared: &Arc<Shared>, records: &Records, grace: Duration) -> bool {
     let until = Instant::now() + crate::base::duration::bounded(grace);
     shared.request_gate.close();
     let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();
@@ -81,14 +81,15 @@ async fn close(group: &Group, until: Instant) {
 }
 
 /// Saves a snapshot of each group that has run commands since its last one.
-async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
+async fn save_states(shared: &Arc<Shared>, groups: &[Arc<Group>]) {
     shared.is_saving.store(true, Ordering::Release);
     let saved_by = Instant::now() + SAVE_TIME_MAX;
-    let saves = groups.iter().map(|group| {
-        timeout_at(saved_by, group.log.status.unless_hanging(save_state(shared, group)))
-    });
-    for (group, saved) in groups.iter().zip(runtime::join_all(saves).await) {
-        if !matches!(saved, Ok(Some(true))) {
+    // In one task, each group that wakes would have all the others polled too.
+    let start = |group| runtime::spawn(save_state(Arc::clone(shared), Arc::clone(group)));
+    let saves = Vec::from_iter(groups.iter().map(start));
+    for (group, save) in groups.iter().zip(saves) {
+        let saved = timeout_at(saved_by, group.log.status.unless_hanging(save)).await;
+        if !matches!(saved, Ok(Some(Ok(true)))) {
             tracing::warn!(
                 node = %shared.id, group = %group.name,
                 "the last snapshot has failed; another build of the program must fetch the state \
@@ -100,7 +101,7 @@ async fn save_states(shared: &Shared, groups: &[Arc<Group>]) {
 }
 
 /// Returns false if the group needs a snapshot, and that has failed.
-async fn save_state(shared: &Shared, group: &Group) -> bool {
+async fn save_state(shared: Arc<Shared>, group: Arc<Group>) -> bool {
     let is_needed = group.ask_replica(|host| {
         host.close();
         host.has_unsaved_commands()
@@ -113,7 +114,7 @@ async fn save_state(shared: &Shared, group: &Group) -> bool {
     tokio::select! {
         biased;
         saved = group.take_snapshot() => saved.is_ok(),
-        () = lose_quorum_before_snapshot(shared, group), if needs_quorum => false,
+        () = lose_quorum_before_snapshot(&shared, &group), if needs_quorum => false,
     }
 }
 
@@ -123,8 +124,7 @@ async fn lose_quorum_before_snapshot(shared: &Shared, group: &Group) {
         sleep(RETRY_PAUSE).await;
         let status = group.status();
         let voters = status.membership.voters();
-        let keys = group.log.status.epoch_keys();
-        let quorum = keys.map_or_else(|| voters.majority(), |keys| keys.keyring().quorum());
+        let quorum = group.log.status.commit_quorum(voters);
         let up_count = voters.voters().filter(|voter| shared.identity.is_up(*voter)).count();
         if up_count < quorum
             && group.ask_replica(|host| host.awaits_snapshot_order()).await != Some(false)
