@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
-    pin::Pin,
+    pin::{Pin, pin},
     task::Poll,
     time::Duration,
 };
@@ -28,6 +28,8 @@ pub(crate) async fn run_attempt<T>(
     code: impl Future<Output = T>,
     time_limit: Duration,
 ) -> Result<T, Interruption> {
+    let mut guarded = GuardedDrop(Some(Box::pin(code)));
+    let code = guarded.0.as_mut().expect("it is taken only when it is dropped");
     match timeout(bounded(time_limit), catch_panic(code)).await {
         Ok(ended) => ended.map_err(Interruption::Panicked),
         Err(_) => Err(Interruption::TimedOut(time_limit)),
@@ -36,13 +38,10 @@ pub(crate) async fn run_attempt<T>(
 
 /// Returns the result of the program's code, or the message of its panic.
 pub(crate) async fn catch_panic<T>(code: impl Future<Output = T>) -> Result<T, String> {
-    let mut code = GuardedDrop(Some(Box::pin(code)));
-    poll_fn(|cx| {
-        let code = code.0.as_mut().expect("it is taken only when it is dropped");
-        match catch_unwind(AssertUnwindSafe(|| code.as_mut().poll(cx))) {
-            Ok(polled) => polled.map(Ok),
-            Err(panic) => Poll::Ready(Err(panic_message(&*panic).to_owned())),
-        }
+    let mut code = pin!(code);
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| code.as_mut().poll(cx))) {
+        Ok(polled) => polled.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic_message(&*panic).to_owned())),
     })
     .await
 }
