@@ -373,7 +373,40 @@ impl<R: Roles> ColocatedRoles<R> {
     }
 }
 
-impl<R: Roles> Seated for ColocatedRoles<R> {
+/// A process that runs all its roles at once. To a host, it has the one role [`Colocated`].
+pub trait AllRoles: Process {
+    /// The name of that role.
+    const NAME: &'static str;
+
+    /// Returns the status for operators. The default has no leader and no log.
+    fn role_status(&self) -> Status {
+        Status { role: Self::NAME, ..Status::default() }
+    }
+
+    /// Returns whether the process needs no ticks until it gets another input.
+    fn needs_no_ticks(&self) -> bool {
+        false
+    }
+
+    /// Returns up to which index each follower is known to have the log.
+    fn known_followers(&self) -> Vec<(NodeId, Index)> {
+        Vec::new()
+    }
+}
+
+impl<R: Roles> AllRoles for ColocatedRoles<R> {
+    const NAME: &'static str = "ensemble";
+
+    fn role_status(&self) -> Status {
+        self.status()
+    }
+
+    fn known_followers(&self) -> Vec<(NodeId, Index)> {
+        self.roles().flat_map(Roles::followers).collect()
+    }
+}
+
+impl<P: AllRoles> Seated for P {
     type State = Self;
     type Role = Colocated;
 
@@ -386,32 +419,36 @@ impl<R: Roles> Seated for ColocatedRoles<R> {
         None
     }
 
-    fn status(colocated: &Self, _: &'static str) -> Status {
-        colocated.status()
+    fn status(process: &Self, _: &'static str) -> Status {
+        process.role_status()
+    }
+
+    fn is_idle(process: &Self) -> bool {
+        process.needs_no_ticks()
     }
 }
 
-impl<R: Roles> Step<ColocatedRoles<R>> for Colocated {
+impl<P: AllRoles> Step<P> for Colocated {
     fn name(&self) -> &'static str {
-        "ensemble"
+        P::NAME
     }
 
     fn step(
         &mut self,
-        colocated: &mut ColocatedRoles<R>,
+        process: &mut P,
         now: Time,
-        input: Input<ColocatedRoles<R>>,
-        out: &mut Effects<ColocatedRoles<R>>,
-    ) -> Next<ColocatedRoles<R>> {
-        Process::step(colocated, now, input, out);
+        input: Input<P>,
+        out: &mut Effects<P>,
+    ) -> Next<P> {
+        Process::step(process, now, input, out);
         Next::Stay
     }
 
-    fn followers(&self, colocated: &ColocatedRoles<R>) -> Vec<(NodeId, Index)> {
-        colocated.roles().flat_map(Roles::followers).collect()
+    fn followers(&self, process: &P) -> Vec<(NodeId, Index)> {
+        process.known_followers()
     }
 
-    fn retire(&mut self, _: &mut ColocatedRoles<R>, _: &mut Effects<ColocatedRoles<R>>) {}
+    fn retire(&mut self, _: &mut P, _: &mut Effects<P>) {}
 }
 
 impl From<!> for Colocated {
@@ -420,4 +457,4 @@ impl From<!> for Colocated {
     }
 }
 
-impl<R: Roles> Role<ColocatedRoles<R>> for Colocated {}
+impl<P: AllRoles> Role<P> for Colocated {}

@@ -19,12 +19,11 @@ use crate::{
         time::Time,
     },
     contract::{
-        colocated_roles::{Addressed, Colocated, ColocatedRoles, Entry, Roles},
+        colocated_roles::{Addressed, AllRoles, ColocatedRoles, Entry, Roles},
         error::{RecoverError, SubmitError},
         instances::Instances,
         log::{Decided, Index},
-        process::{Effect, Effects, Input, Process, Status, Submission, Ticket, Token},
-        role::{Next, Role, Seated, Step},
+        process::{Effect, Effects, Input, Process, Submission, Ticket, Token},
     },
     protocols::{
         directory::{DecisionVote, Voting},
@@ -313,46 +312,10 @@ impl<R: Decides> Process for Decisions<R> {
     }
 }
 
-impl<R: Decides> Seated for Decisions<R> {
-    type State = Self;
-    type Role = Colocated;
+impl<R: Decides> AllRoles for Decisions<R> {
+    const NAME: &'static str = "decisions";
 
-    fn into_parts(self) -> (Self, Colocated) {
-        (self, Colocated)
-    }
-
-    /// There is no other role to change to.
-    fn preempt(_: &mut Self, _: Time, _: &Input<Self>, _: &mut Effects<Self>) -> Option<Colocated> {
-        None
-    }
-
-    /// Decisions have no leader and no log.
-    fn status(_: &Self, role: &'static str) -> Status {
-        Status { role, ..Status::default() }
-    }
-
-    fn is_idle(decisions: &Self) -> bool {
-        decisions.is_at_rest()
+    fn needs_no_ticks(&self) -> bool {
+        self.is_at_rest()
     }
 }
-
-impl<R: Decides> Step<Decisions<R>> for Colocated {
-    fn name(&self) -> &'static str {
-        "decisions"
-    }
-
-    fn step(
-        &mut self,
-        decisions: &mut Decisions<R>,
-        now: Time,
-        input: Input<Decisions<R>>,
-        out: &mut Effects<Decisions<R>>,
-    ) -> Next<Decisions<R>> {
-        Process::step(decisions, now, input, out);
-        Next::Stay
-    }
-
-    fn retire(&mut self, _: &mut Decisions<R>, _: &mut Effects<Decisions<R>>) {}
-}
-
-impl<R: Decides> Role<Decisions<R>> for Colocated {}

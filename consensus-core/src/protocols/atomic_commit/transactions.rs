@@ -19,13 +19,12 @@ use crate::{
         time::Time,
     },
     contract::{
-        colocated_roles::{Colocated, ColocatedRoles, Entry, Roles},
+        colocated_roles::{AllRoles, ColocatedRoles, Entry, Roles},
         error::{RecoverError, SubmitError},
         instances::Instances,
         log::{Decided, Index},
         membership::voters::NodeId,
-        process::{Address, Effect, Effects, Input, Process, RoleId, Status, Ticket, Token},
-        role::{Next, Role, Seated, Step},
+        process::{Address, Effect, Effects, Input, Process, RoleId, Ticket, Token},
     },
     protocols::{
         atomic_commit::{
@@ -548,46 +547,10 @@ impl<R: CommitRole> Process for Transactions<R> {
     }
 }
 
-impl<R: CommitRole> Seated for Transactions<R> {
-    type State = Self;
-    type Role = Colocated;
+impl<R: CommitRole> AllRoles for Transactions<R> {
+    const NAME: &'static str = "transactions";
 
-    fn into_parts(self) -> (Self, Colocated) {
-        (self, Colocated)
-    }
-
-    /// There is no other role to change to.
-    fn preempt(_: &mut Self, _: Time, _: &Input<Self>, _: &mut Effects<Self>) -> Option<Colocated> {
-        None
-    }
-
-    /// Transactions have no leader and no log.
-    fn status(_: &Self, role: &'static str) -> Status {
-        Status { role, ..Status::default() }
-    }
-
-    fn is_idle(transactions: &Self) -> bool {
-        transactions.open.is_empty() && transactions.ended.is_empty()
+    fn needs_no_ticks(&self) -> bool {
+        self.open.is_empty() && self.ended.is_empty()
     }
 }
-
-impl<R: CommitRole> Step<Transactions<R>> for Colocated {
-    fn name(&self) -> &'static str {
-        "transactions"
-    }
-
-    fn step(
-        &mut self,
-        transactions: &mut Transactions<R>,
-        now: Time,
-        input: Input<Transactions<R>>,
-        out: &mut Effects<Transactions<R>>,
-    ) -> Next<Transactions<R>> {
-        Process::step(transactions, now, input, out);
-        Next::Stay
-    }
-
-    fn retire(&mut self, _: &mut Transactions<R>, _: &mut Effects<Transactions<R>>) {}
-}
-
-impl<R: CommitRole> Role<Transactions<R>> for Colocated {}
