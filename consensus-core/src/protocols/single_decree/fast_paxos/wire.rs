@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use super::{message::Message, round::Proposal};
 use crate::{
-    base::codec::{Decode, DecodeError, Encode, put_bytes, take_bool, take_bytes, take_u8},
+    base::codec::{
+        Decode, DecodeError, Encode, put_bytes, put_option, take_bytes, take_option, take_u8,
+    },
     protocols::single_decree::paxos::Ballot,
 };
 
@@ -36,10 +38,7 @@ impl Encode for Message {
             Self::Promise { ballot, voted } => {
                 out.push(2);
                 ballot.encode(out);
-                out.push(u8::from(voted.is_some()));
-                if let Some(proposal) = voted {
-                    proposal.encode(out);
-                }
+                put_option(out, voted.as_ref());
             }
             Self::Accept { proposal } => {
                 out.push(3);
@@ -75,12 +74,7 @@ impl Decode for Message {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         Ok(match take_u8(input)? {
             1 => Self::Prepare { ballot: Ballot::decode(input)? },
-            2 => {
-                let ballot = Ballot::decode(input)?;
-                let has_voted = take_bool(input)?;
-                let voted = if has_voted { Some(Proposal::decode(input)?) } else { None };
-                Self::Promise { ballot, voted }
-            }
+            2 => Self::Promise { ballot: Ballot::decode(input)?, voted: take_option(input)? },
             3 => Self::Accept { proposal: Proposal::decode(input)? },
             4 => Self::Accepted { proposal: Proposal::decode(input)? },
             5 => Self::Nack { ballot: Ballot::decode(input)?, promised: Ballot::decode(input)? },

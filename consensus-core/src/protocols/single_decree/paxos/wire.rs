@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Ballot, Message, Proposal};
-use crate::base::codec::{Decode, DecodeError, Encode, take_bool, take_u8};
+use crate::base::codec::{Decode, DecodeError, Encode, put_option, take_option, take_u8};
 
 impl Encode for Message {
     fn size_hint(&self) -> usize {
@@ -30,10 +30,7 @@ impl Encode for Message {
             Self::Promise { ballot, accepted } => {
                 out.push(2);
                 ballot.encode(out);
-                out.push(u8::from(accepted.is_some()));
-                if let Some(proposal) = accepted {
-                    proposal.encode(out);
-                }
+                put_option(out, accepted.as_ref());
             }
             Self::Accept { proposal } => {
                 out.push(3);
@@ -61,12 +58,7 @@ impl Decode for Message {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         Ok(match take_u8(input)? {
             1 => Self::Prepare { ballot: Ballot::decode(input)? },
-            2 => {
-                let ballot = Ballot::decode(input)?;
-                let has_accepted = take_bool(input)?;
-                let accepted = if has_accepted { Some(Proposal::decode(input)?) } else { None };
-                Self::Promise { ballot, accepted }
-            }
+            2 => Self::Promise { ballot: Ballot::decode(input)?, accepted: take_option(input)? },
             3 => Self::Accept { proposal: Proposal::decode(input)? },
             4 => Self::Accepted { proposal: Proposal::decode(input)? },
             5 => Self::Nack { ballot: Ballot::decode(input)?, promised: Ballot::decode(input)? },
