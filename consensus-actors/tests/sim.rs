@@ -223,7 +223,6 @@ fn chosen_seed_is_shown() {
 }
 
 // Goal: a bug of another protocol is refused, with the name of that protocol.
-#[cfg(feature = "mutants")]
 #[test]
 fn mutant_needs_its_protocol() {
     let (exit, _, stderr) = sim(&["--mutant", "own-value-first"]);
@@ -234,7 +233,6 @@ fn mutant_needs_its_protocol() {
 // Goal: a seed that also fails without the mutant is reported as a real fault, and not as a catch.
 // Method: three of four replicas lie, which breaks about every second run. The mutant is one of
 // remote clients, which the simulator does not run.
-#[cfg(feature = "mutants")]
 #[test]
 fn failure_without_the_mutant_is_no_catch() {
     let run = |flags: &str| {
@@ -257,7 +255,6 @@ fn failure_without_the_mutant_is_no_catch() {
 
 // Goal: a bug of one protocol is searched for under that protocol, and a seed that shows it is
 // reduced to a small one.
-#[cfg(feature = "mutants")]
 #[test]
 fn soak_finds_and_shrinks_a_mutant_of_decisions() {
     let name = ["--mutant", "own-value-first"];
@@ -278,7 +275,6 @@ fn soak_finds_and_shrinks_a_mutant_of_decisions() {
 // reduced and shown. A search for the bug finds it.
 // Method: enable a known bug that breaks an invariant even without faults and callers, so that the
 // test depends on no seed.
-#[cfg(feature = "mutants")]
 #[test]
 fn failing_seed_is_reported_and_shrunk() {
     let mutant = ["--mutant", "ack-not-durable"];

@@ -9,11 +9,11 @@
 //! * `transactions.rs` runs many transactions at once, with the host of the core.
 //! * `mutants.rs` puts known bugs back, and expects that the tests find them.
 
-mod bug;
+#[path = "../it/active_bug.rs"]
+mod active_bug;
 mod cluster;
 mod host;
 mod hosting;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod orders;
 mod paxos_commit;

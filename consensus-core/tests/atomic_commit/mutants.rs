@@ -1,14 +1,14 @@
 //! Known bugs, put back one at a time. Each is found by the test of the rule that it breaks, and
 //! by random runs.
 //!
-//! `cargo test -p consensus-core --features mutants --test atomic_commit mutants`
+//! `cargo test -p consensus-core --test atomic_commit mutants`
 
 use consensus_core::{
     atomic_commit::{paxos_commit, three_phase},
     mutants::Bug,
 };
 
-use crate::{bug, random};
+use crate::{active_bug, random};
 
 /// The maximum number of seeds until random runs find a bug.
 const SEEDS_MAX: u64 = 10_000;
@@ -30,8 +30,8 @@ fn tests_find_bugs() {
     for (bug, _) in bugs() {
         let name = bug.pinned_by();
         let test = test(bug);
-        assert!(bug::with(None, test).is_ok(), "{name} passes");
-        assert!(bug::with(Some(bug), test).is_err(), "{name} does not find {bug}");
+        assert!(active_bug::with(None, test).is_ok(), "{name} passes");
+        assert!(active_bug::with(Some(bug), test).is_err(), "{name} does not find {bug}");
     }
 }
 
@@ -39,9 +39,12 @@ fn tests_find_bugs() {
 #[test]
 fn soak_finds_bugs() {
     for (bug, run) in bugs() {
-        let seed = (0..SEEDS_MAX).find(|seed| bug::with(Some(bug), || run(*seed)).is_err());
+        let seed = (0..SEEDS_MAX).find(|seed| active_bug::with(Some(bug), || run(*seed)).is_err());
         let seed = seed.unwrap_or_else(|| panic!("{bug} is not found"));
-        assert!(bug::with(None, || run(seed)).is_ok(), "seed {seed} fails without {bug} too");
+        assert!(
+            active_bug::with(None, || run(seed)).is_ok(),
+            "seed {seed} fails without {bug} too"
+        );
     }
 }
 

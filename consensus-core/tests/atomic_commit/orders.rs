@@ -155,7 +155,6 @@ fn some_order_splits_a_transaction_of_the_textbook() {
 }
 
 // Goal: the searches are strong enough to find bugs that need a certain order of messages.
-#[cfg(feature = "mutants")]
 #[test]
 fn orders_find_bugs() {
     use consensus_core::mutants::Bug;
@@ -165,7 +164,7 @@ fn orders_find_bugs() {
     let limits = Limits { lost: is_answer_to_leader, ..limits };
     for mutant in [Mutant::PromiseIgnored, Mutant::AcceptedIgnored] {
         let search = || explore::<paxos_commit::Role>(&setup, &limits).is_broken;
-        let found = crate::bug::with(Some(Bug::PaxosCommit(mutant)), search);
+        let found = crate::active_bug::with(Some(Bug::PaxosCommit(mutant)), search);
         assert!(found.unwrap_or(true), "{} is not found", mutant.name());
     }
 
@@ -174,7 +173,7 @@ fn orders_find_bugs() {
     let limits = Limits { lost: is_decision, ..limits };
     for mutant in [ThreePhaseMutant::EarlierEpochFollowed, ThreePhaseMutant::AttemptsIgnored] {
         let search = || explore::<three_phase::Role>(&setup, &limits).is_broken;
-        let found = crate::bug::with(Some(Bug::ThreePhaseCommit(mutant)), search);
+        let found = crate::active_bug::with(Some(Bug::ThreePhaseCommit(mutant)), search);
         assert!(found.unwrap_or(true), "{} is not found", mutant.name());
     }
 }

@@ -11,9 +11,10 @@ use consensus_core::{
     },
     codec::{Decode, Encode},
     colocated_roles::Roles,
+    mutants::Bug,
 };
 
-use crate::bug;
+use crate::active_bug;
 
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,8 +100,11 @@ impl Protocol for paxos_commit::Role {
     const VOTES: RoleId = paxos_commit::PARTICIPANT;
 
     fn common(node: NodeId, setup: &Setup) -> paxos_commit::Config {
-        let builder = paxos_commit::Config::builder(node, members(&setup.acceptors));
-        let builder = bug::paxos_commit(builder).retry(RETRY).timeout(TIMEOUT);
+        let mut builder = paxos_commit::Config::builder(node, members(&setup.acceptors));
+        if let Some(Bug::PaxosCommit(mutant)) = active_bug::current() {
+            builder = builder.mutant(mutant);
+        }
+        let builder = builder.retry(RETRY).timeout(TIMEOUT);
         builder.build().expect("the values fit")
     }
 
@@ -148,7 +152,10 @@ impl Protocol for three_phase::Role {
     const VOTES: RoleId = three_phase::PARTICIPANT;
 
     fn common(node: NodeId, setup: &Setup) -> three_phase::Config {
-        let builder = bug::three_phase(three_phase::Config::builder(node));
+        let mut builder = three_phase::Config::builder(node);
+        if let Some(Bug::ThreePhaseCommit(mutant)) = active_bug::current() {
+            builder = builder.mutant(mutant);
+        }
         let builder = builder.termination(setup.termination).retry(RETRY).timeout(TIMEOUT);
         builder.build().expect("the values fit")
     }

@@ -256,7 +256,6 @@ fn reads_are_linearizable_while_members_change() {
 }
 
 // Goal: the search finds a pair that is a majority only of the new voters.
-#[cfg(feature = "mutants")]
 #[test]
 #[should_panic(expected = "a read sees all earlier commits")]
 fn search_finds_a_pair_of_new_voters() {

@@ -1,12 +1,12 @@
-//! Basic Paxos with three acceptors and two proposers. The first proposer may give up and start
-//! again, so there are three ballots.
+//! Basic Paxos with three acceptors and three ballots. These belong to three proposers, or to two of
+//! which the first may give up and start again.
 
 use std::{collections::BTreeSet, hash::Hasher};
 
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Members, NodeId, Process, RoleId, Time,
-    paxos::{ACCEPTOR, Ballot, Config, Message, PROPOSER, Role},
+    paxos::{ACCEPTOR, Ballot, Config, Message, Mutant, PROPOSER, Role},
 };
 
 use crate::search::{Found, Part, Party, Scene, Search};
@@ -56,64 +56,77 @@ fn id(node: u64) -> NodeId {
     NodeId::new(node).expect("it is positive")
 }
 
-fn part(node: u64, seat: RoleId, ticks: u32, bug: Bug) -> Part<Role> {
+fn part(node: u64, seat: RoleId, ticks: u32, bug: Option<Mutant>) -> Part<Role> {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
-    let config = bug.put(Config::builder(id(node), GroupId(1), acceptors)).build();
-    let config = (config.expect("the values fit"), seat);
+    let mut builder = Config::builder(id(node), GroupId(1), acceptors);
+    if let Some(mutant) = bug {
+        builder = builder.mutant(mutant);
+    }
+    let config = (builder.build().expect("the values fit"), seat);
     let role = Role::recover(config, Time::ZERO, []).expect("nothing is wrong with nothing");
     Part::new(role, id(node), seat, ticks)
 }
 
-/// The known bug that is enabled, if any.
-#[derive(Clone, Copy, Default)]
-struct Bug {
-    #[cfg(feature = "mutants")]
-    put_back: Option<consensus_core::paxos::Mutant>,
-}
+/// The value of each proposer, and how often it may start again.
+type Proposers = [(&'static [u8], u32)];
 
-impl Bug {
-    fn put(self, builder: consensus_core::paxos::Builder) -> consensus_core::paxos::Builder {
-        #[cfg(feature = "mutants")]
-        if let Some(mutant) = self.put_back {
-            return builder.mutant(mutant);
-        }
-        builder
-    }
-}
+const TWO_PROPOSERS: &Proposers = &[(b"x", 1), (b"y", 0)];
+const THREE_PROPOSERS: &Proposers = &[(b"x", 0), (b"y", 0), (b"z", 0)];
 
-/// Explores two proposers with different values. The first one may start again `again` times.
-fn explore(again: u32, bug: Bug) -> Found {
-    let mut first = part(1, PROPOSER, again, bug);
-    let mut second = part(2, PROPOSER, 0, bug);
-    let mut letters = first.submit(b"x");
-    letters.extend(second.submit(b"y"));
+fn explore(proposers: &Proposers, bug: Option<Mutant>) -> Found {
     let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();
-    Search::explore(Scene { proposers: vec![first, second], acceptors, letters })
+    let mut scene = Scene { proposers: Vec::new(), acceptors, letters: Vec::new() };
+    for (node, &(value, again)) in (1..).zip(proposers) {
+        let mut proposer = part(node, PROPOSER, again, bug);
+        scene.letters.extend(proposer.submit(value));
+        scene.proposers.push(proposer);
+    }
+    Search::explore(scene)
 }
 
-// Goal: in whatever order the messages of three ballots arrive, only one value is chosen. Each of
-// the two values is chosen in some order.
-#[test]
-fn no_order_of_paxos_chooses_two_values() {
-    let found = explore(1, Bug::default());
-    eprintln!("Paxos, 3 ballots: {} states", found.states);
+/// Checks that no order chooses two values, and that each proposer's value is chosen in some order.
+fn check_outcomes(proposers: &Proposers) {
+    let found = explore(proposers, None);
+    eprintln!("Paxos, {} proposers: {} states", proposers.len(), found.states);
     assert_eq!(found.broken, None);
-    let any = [&b"x"[..], b"y"].map(|value| BTreeSet::from([Bytes::from_static(value)]));
-    assert_eq!(found.outcomes, any.into_iter().chain([BTreeSet::new()]).collect());
+    let any = proposers.iter().map(|(value, _)| BTreeSet::from([Bytes::from_static(value)]));
+    assert_eq!(found.outcomes, any.chain([BTreeSet::new()]).collect());
 }
 
-// Goal: the search is strong enough to find known bugs that may cause two values to be chosen.
-#[cfg(feature = "mutants")]
-#[test]
-fn orders_find_paxos_bugs() {
-    use consensus_core::paxos::Mutant;
+/// Checks that the search finds each known bug that can choose two values without a crash.
+fn find_bugs(proposers: &Proposers) {
     for mutant in [
         Mutant::PromiseIgnored,
         Mutant::OwnValueFirst,
         Mutant::FirstAcceptedProposed,
         Mutant::AcceptLeavesPromise,
     ] {
-        let found = explore(1, Bug { put_back: Some(mutant) });
-        assert!(found.broken.is_some(), "{} is not found", mutant.name());
+        let found = explore(proposers, Some(mutant));
+        let disagree = found.outcomes.iter().any(|chosen| chosen.len() > 1);
+        assert!(disagree, "{} is not found", mutant.name());
     }
+}
+
+// Goal: in whatever order the messages of three ballots arrive, only one value is chosen.
+#[test]
+fn no_order_of_paxos_chooses_two_values() {
+    check_outcomes(TWO_PROPOSERS);
+}
+
+// Goal: the search is strong enough to find known bugs.
+#[test]
+fn orders_find_paxos_bugs() {
+    find_bugs(TWO_PROPOSERS);
+}
+
+// Goal: only one value is chosen if each of the three ballots has a value of its own.
+#[test]
+fn soak_no_order_of_three_proposers_chooses_two_values() {
+    check_outcomes(THREE_PROPOSERS);
+}
+
+// Goal: that search finds the known bugs too.
+#[test]
+fn soak_orders_of_three_proposers_find_paxos_bugs() {
+    find_bugs(THREE_PROPOSERS);
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Input, Members, NodeId, Process, RoleId, Ticket, Time,
     fast_paxos::{
-        ACCEPTOR, Builder, Config, Control, Kind, Message, PROPOSER, Quorums, Role, Round,
+        ACCEPTOR, Config, Control, Kind, Message, Mutant, PROPOSER, Quorums, Role, Round,
     },
     paxos,
 };
@@ -69,36 +69,22 @@ fn id(node: u64) -> NodeId {
     NodeId::new(node).expect("it is positive")
 }
 
-fn part(node: u64, seat: RoleId, ticks: u32, bug: Bug) -> Part<Role> {
+fn part(node: u64, seat: RoleId, ticks: u32, bug: Option<Mutant>) -> Part<Role> {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
     let classic = paxos::Quorums::new(&acceptors, PREPARE, ACCEPT).expect("they meet");
     let quorums = Quorums::new(&acceptors, classic, FAST).expect("they meet");
-    let builder = Config::builder(id(node), GroupId(1), acceptors).quorums(quorums);
-    let config = (bug.put(builder).build().expect("the values fit"), seat);
+    let mut builder = Config::builder(id(node), GroupId(1), acceptors).quorums(quorums);
+    if let Some(mutant) = bug {
+        builder = builder.mutant(mutant);
+    }
+    let config = (builder.build().expect("the values fit"), seat);
     let role = Role::recover(config, Time::ZERO, []).expect("nothing is wrong with nothing");
     Part::new(role, id(node), seat, ticks)
 }
 
-/// The known bug that is enabled, if any.
-#[derive(Clone, Copy, Default)]
-struct Bug {
-    #[cfg(feature = "mutants")]
-    put_back: Option<consensus_core::fast_paxos::Mutant>,
-}
-
-impl Bug {
-    fn put(self, builder: Builder) -> Builder {
-        #[cfg(feature = "mutants")]
-        if let Some(mutant) = self.put_back {
-            return builder.mutant(mutant);
-        }
-        builder
-    }
-}
-
 /// Explores two proposers with different values in the first fast round. With `takes_over`, the
 /// second coordinator starts a ballot.
-fn explore(takes_over: bool, bug: Bug) -> Found {
+fn explore(takes_over: bool, bug: Option<Mutant>) -> Found {
     let mut first = part(1, PROPOSER, 1, bug);
     let mut second = part(2, PROPOSER, 0, bug);
     let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();
@@ -116,7 +102,7 @@ fn explore(takes_over: bool, bug: Bug) -> Found {
 #[test]
 fn no_order_of_fast_paxos_chooses_two_values() {
     let takes_over = option_env!("LONG_SEARCHES").is_some();
-    let found = explore(takes_over, Bug::default());
+    let found = explore(takes_over, None);
     eprintln!("Fast Paxos, taken over: {takes_over}: {} states", found.states);
     assert_eq!(found.broken, None);
     let any = [&b"x"[..], b"y"].map(|value| BTreeSet::from([Bytes::from_static(value)]));
@@ -125,12 +111,10 @@ fn no_order_of_fast_paxos_chooses_two_values() {
 
 // Goal: the search is strong enough to find known bugs that may cause two values to be chosen.
 // Method: a failed assertion of the protocol also counts as found.
-#[cfg(feature = "mutants")]
 #[test]
 fn orders_find_fast_paxos_bugs() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use consensus_core::fast_paxos::Mutant;
     let all = [
         Mutant::VotesAgain,
         Mutant::OwnValueFirst,
@@ -140,7 +124,7 @@ fn orders_find_fast_paxos_bugs() {
     // The other bugs are found only after a million states or more.
     let count = if option_env!("LONG_SEARCHES").is_none() { 1 } else { all.len() };
     for mutant in all.into_iter().take(count) {
-        let search = || explore(true, Bug { put_back: Some(mutant) });
+        let search = || explore(true, Some(mutant));
         let found = catch_unwind(AssertUnwindSafe(search));
         let is_found = found.as_ref().map_or(true, |found| found.broken.is_some());
         let how = found.map(|found| (found.broken, found.states));

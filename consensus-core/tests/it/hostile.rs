@@ -36,6 +36,35 @@ pub(crate) fn boundary_value(rng: &mut ChaCha8Rng, small: u64) -> u64 {
     }
 }
 
+/// Checks that changed encodings of a value are decoded or refused, without a panic.
+pub(crate) fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
+    value: &T,
+    rng: &mut ChaCha8Rng,
+) {
+    let bytes = value.encoded();
+    assert_eq!(&T::decode_all(Bytes::from(bytes.clone())).expect("it was encoded"), value);
+    for length in 0..bytes.len() {
+        let cut = T::decode_all(Bytes::copy_from_slice(&bytes[..length]));
+        assert_eq!(cut.err(), Some(DecodeError::Truncated), "{value:?} cut to {length}");
+    }
+    let mut longer = bytes.clone();
+    longer.push(0);
+    assert_eq!(T::decode_all(Bytes::from(longer)).err(), Some(DecodeError::Trailing));
+    let mut other = bytes.clone();
+    let place = (rng.next_u64() as usize) % other.len();
+    other[place] ^= 1 << (rng.next_u64() % 8);
+    if let Ok(decoded) = T::decode_all(Bytes::from(other.clone())) {
+        assert_eq!(decoded.encoded(), other, "an encoding stands for one value");
+    }
+}
+
+/// Checks that any bytes are refused, or are the encoding of the value that is read from them.
+pub(crate) fn check_any_bytes<T: Encode + Decode>(bytes: &[u8]) {
+    if let Ok(value) = T::decode_all(Bytes::copy_from_slice(bytes)) {
+        assert_eq!(value.encoded(), bytes);
+    }
+}
+
 fn number(rng: &mut ChaCha8Rng) -> u64 {
     boundary_value(rng, 12)
 }

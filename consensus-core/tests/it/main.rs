@@ -1,5 +1,6 @@
 //! Tests of the core: golden scripts, the paper's claims, seeded random runs.
 
+mod active_bug;
 mod admin;
 mod attempts;
 mod batches;
@@ -11,7 +12,6 @@ mod clocks;
 mod colocated_roles;
 mod commuting;
 mod decisions;
-#[cfg(feature = "mutants")]
 mod directory;
 mod driver;
 mod effects;
@@ -29,7 +29,6 @@ mod limits;
 mod linearizability;
 mod lost_member;
 mod multi_paxos;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod partition;
 mod paxos;
@@ -47,6 +46,7 @@ mod saga;
 mod seeds;
 mod server;
 mod sim;
+mod single_decree;
 mod snapshot;
 mod snapshot_schedule;
 mod transactions;

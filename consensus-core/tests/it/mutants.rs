@@ -1,6 +1,6 @@
 //! Known bugs, put back one at a time. The tests find each bug at the rule that it breaks.
 //!
-//! `cargo test -p consensus-core --features mutants --test it mutants`
+//! `cargo test -p consensus-core --test it mutants`
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use consensus_core::{
 };
 
 use crate::{
-    bug,
+    active_bug,
     kv_host::KvHost,
     multi_paxos::MultiPaxos,
     paxos::host::DecisionHost,
@@ -83,6 +83,6 @@ fn tests_find_bugs() {
     );
     for known in Bug::of_hosts() {
         let (name, test) = tests.iter().find(|(name, _)| *name == known.pinned_by()).unwrap();
-        assert!(bug::with(Some(known), test).is_err(), "{name} does not find {known}");
+        assert!(active_bug::with(Some(known), test).is_err(), "{name} does not find {known}");
     }
 }

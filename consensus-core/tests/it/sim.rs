@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use consensus_core::{
-    Cx, Index, Interface, NodeId, StateMachine, Time,
+    Cx, Index, Interface, LogProtocol, NodeId, StateMachine, Time,
     raft::{AppendResult, Message, Raft, Term},
     replica::Rejection,
     sim::{
-        Adversary, Counts, Ended, Fault, Faults, Flaw, Incident, Made, Operation, Plan, PlanError,
-        Profile, Random, Report, Run, Store, StoreWorkload, Workload, run, shrink,
+        Adversary, Builder, Counts, Ended, Fault, Faults, Flaw, Incident, Made, Operation, Plan,
+        PlanError, Profile, Random, Report, Run, Store, StoreWorkload, Workload, run, shrink,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,15 @@ fn plan(seed: u64) -> Plan {
     builder.operations(300).duration(Duration::from_secs(20)).build().expect("the values fit")
 }
 
-fn report(plan: &Plan) -> Report {
-    run::<Raft, Store>(plan, &StoreWorkload).expect("operations can be made up")
+pub(crate) fn report<P: LogProtocol>(plan: &Plan) -> Report {
+    run::<P, Store>(plan, &StoreWorkload).expect("operations can be made up")
+}
+
+/// Checks a seed that has once shown a fault. Its run has 400 operations in 20 seconds.
+pub(crate) fn check_known_seed<P: LogProtocol>(plan: Builder) {
+    let plan = plan.operations(400).duration(Duration::from_secs(20));
+    let failure = report::<P>(&plan.build().expect("the values fit")).failure;
+    assert_eq!(failure.map(|failure| failure.to_string()), None);
 }
 
 // Goal: no fault breaks an invariant, every fault of the profile happens, and most operations are
@@ -30,20 +37,24 @@ fn report(plan: &Plan) -> Report {
 // Method: seeded runs. The command `consensus sim` runs many more.
 #[test]
 fn soak_faults_break_nothing() {
-    let runs = 200;
+    check_faults::<Raft>(plan, 200, Profile::All.faults());
+}
+
+/// Checks that the first `runs` seeds pass, show the `promised` faults, and answer most operations.
+pub(crate) fn check_faults<P: LogProtocol>(plan: fn(u64) -> Plan, runs: u64, promised: Faults) {
     let mut counts = Counts::default();
     let mut asked = 0;
     let mut answered = 0;
     for seed in 0..runs {
-        let report = report(&plan(seed));
+        let report = report::<P>(&plan(seed));
         let failure = report.failure.map(|failure| (failure.to_string(), failure.evidence));
         assert_eq!(failure, None, "seed {seed}");
         counts.add(&report.counts);
         asked += report.operations;
         answered += report.answered;
     }
-    assert_eq!(counts.missing(Profile::All.faults(), runs), []);
-    assert_eq!(counts.missing_incidents(Profile::All.faults(), runs), []);
+    assert_eq!(counts.missing(promised, runs), []);
+    assert_eq!(counts.missing_incidents(promised, runs), []);
     assert!(answered * 10 > asked * 7, "{answered} of {asked} were answered");
 }
 
@@ -53,9 +64,7 @@ fn soak_faults_break_nothing() {
 // ever.
 #[test]
 fn older_snapshot_gives_way_to_the_one_that_is_wanted() {
-    let plan = Plan::builder().seed(3_694).operations(400).duration(Duration::from_secs(20));
-    let failure = report(&plan.build().expect("the values fit")).failure;
-    assert_eq!(failure.map(|failure| failure.to_string()), None);
+    check_known_seed::<Raft>(Plan::builder().seed(3_694));
 }
 
 // Goal: a write to a node's journal may go to a wrong place, and be overwritten by the next write,
@@ -64,9 +73,7 @@ fn older_snapshot_gives_way_to_the_one_that_is_wanted() {
 // Method: a seed in which this happens.
 #[test]
 fn node_whose_journal_was_overwritten_is_lost() {
-    let plan = Plan::builder().seed(318).nodes(3).operations(400);
-    let plan = plan.duration(Duration::from_secs(20)).build().expect("the values fit");
-    assert_eq!(report(&plan).failure.map(|failure| failure.to_string()), None);
+    check_known_seed::<Raft>(Plan::builder().seed(318).nodes(3));
 }
 
 // Goal: a seed determines a run, so that a failure can be reproduced, with or without a recorded
@@ -74,23 +81,33 @@ fn node_whose_journal_was_overwritten_is_lost() {
 // Method: compares the whole traces, line by line. Another seed gives another trace.
 #[test]
 fn same_seed_gives_same_trace() {
-    for seed in 0..6 {
-        let recorded = report(&plan(seed).recording(true));
-        let again = report(&plan(seed).recording(true));
+    check_traces::<Raft>(plan, 6);
+    assert_ne!(report::<Raft>(&plan(1)).digest, report::<Raft>(&plan(3)).digest);
+}
+
+/// Checks that each of the first `runs` seeds always gives the same run.
+pub(crate) fn check_traces<P: LogProtocol>(plan: fn(u64) -> Plan, runs: u64) {
+    for seed in 0..runs {
+        let recorded = report::<P>(&plan(seed).recording(true));
+        let again = report::<P>(&plan(seed).recording(true));
         assert!(!recorded.trace.is_empty());
         assert_eq!(recorded.trace, again.trace, "seed {seed}");
-        assert_eq!(recorded.digest, report(&plan(seed)).digest, "seed {seed}");
+        assert_eq!(recorded.digest, report::<P>(&plan(seed)).digest, "seed {seed}");
     }
-    assert_ne!(report(&plan(1)).digest, report(&plan(3)).digest);
 }
 
 // Goal: without faults every operation is answered, and nothing is counted except the snapshots
 // that replicas take.
 #[test]
 fn calm_is_calm() {
+    check_calm_runs::<Raft>();
+}
+
+/// Checks that runs without faults answer every operation, and count only snapshots.
+pub(crate) fn check_calm_runs<P: LogProtocol>() {
     for seed in 0..5 {
         let plan = Plan::builder().seed(seed).operations(100).duration(Duration::from_secs(5));
-        let report = report(&plan.faults(Faults::NONE).build().expect("the values fit"));
+        let report = report::<P>(&plan.faults(Faults::NONE).build().expect("the values fit"));
         assert_eq!(report.failure, None);
         let is_fine = |ended: Option<&Ended>| match ended {
             Some(Ended::Ok(_) | Ended::Undone) => true,

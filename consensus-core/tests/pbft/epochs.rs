@@ -7,6 +7,7 @@ use std::sync::Arc;
 use consensus_core::{
     Change, ChangeError, Effect, Input, LogProtocol, Read, ReadLevel, SubmitError, Ticket, Time,
     client::{Attempt, Attempted, Request as ClientRequest},
+    mutants::Bug,
     pbft::{
         Approval, Checkpoint, Commit, CommitProof, Config, Control, Decision, Digest, Executed,
         Keyring, Message, Pbft, Progress, RemoteClient, Sequence, Signed, Stop, Succession,
@@ -16,7 +17,7 @@ use consensus_core::{
 };
 
 use crate::{
-    bug,
+    active_bug,
     checkpoints::read_parts,
     group::{
         CLIENT, NOW, TIMEOUT, batch, batch_of, command, config, config_with_history, decision,
@@ -374,7 +375,7 @@ pub(crate) fn outgoing_replica_stays_for_the_joint_phase() {
 pub(crate) fn client_follows_the_proofs() {
     let valid = succession_of(&mut switched(2, &next_keyring()));
     let mut client = RemoteClient::new(signer(CLIENT), 7);
-    if let Some(mutant) = bug::current() {
+    if let Some(Bug::Pbft(mutant)) = active_bug::current() {
         client = client.with_mutant(mutant);
     }
     client.push(Attempted { attempt: Attempt(1), request: ClientRequest::Propose(command("a")) });

@@ -16,6 +16,7 @@ use std::{
 
 use consensus_core::{
     codec::Encode,
+    mutants::Bug,
     pbft::{
         Batch, Digest, Message, NewView, PrePrepare, PreparedProof, Record, Signed, Suspect, View,
         ViewChange,
@@ -284,7 +285,8 @@ fn model_finds_bugs() {
         [(PreparedForgotten, 3), (NewViewNotRecomputed, 2), (PreparedNotTold, 1)]
     {
         assert!(
-            crate::bug::with(Some(mutant), || Model::new(faulty).explore()).is_err(),
+            crate::active_bug::with(Some(Bug::Pbft(mutant)), || Model::new(faulty).explore())
+                .is_err(),
             "{mutant:?}"
         );
     }

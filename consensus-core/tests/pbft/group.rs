@@ -9,7 +9,6 @@ use bytes::Bytes;
 use consensus_core::{
     Cx, GroupId, Interface, LogConfig, Members, NodeId, StateMachine, WallTime,
     codec::Encode,
-    mutants::Bug,
     pbft::{
         Batch, ByzantineConfig, ClientId, Commit, CommitProof, Config, Decision, Digest, Executed,
         KeyHistory, Keyring, PrePrepare, Prepare, PreparedProof, Request, RequestBody, SecretKey,
@@ -19,7 +18,7 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::bug;
+use crate::active_bug;
 
 /// The time at which the tests begin, by all wall clocks.
 pub(crate) const NOW: WallTime = WallTime(1_800_000_000_000);
@@ -109,7 +108,7 @@ fn log_config(number: u64, members: Members, mut byzantine: ByzantineConfig) -> 
     config.election_timeout = TIMEOUT;
     config.heartbeat = TIMEOUT / 10;
     config.byzantine = Some(byzantine);
-    config.bug = bug::current().map(Bug::Pbft);
+    config.bug = active_bug::current();
     config
 }
 

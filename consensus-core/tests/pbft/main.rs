@@ -6,8 +6,9 @@
 //! * `exhaustive.rs` visits every state of a small cluster.
 //! * `mutants.rs` puts known bugs back, and expects that the tests find them.
 
+#[path = "../it/active_bug.rs"]
+mod active_bug;
 mod agreement;
-mod bug;
 mod checkpoints;
 mod clients;
 mod epochs;

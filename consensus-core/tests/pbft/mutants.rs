@@ -1,8 +1,8 @@
 //! Known bugs, put back one at a time. Each is found by the test of the rule that it breaks.
 
-use consensus_core::pbft::Mutant;
+use consensus_core::{mutants::Bug, pbft::Mutant};
 
-use crate::bug;
+use crate::active_bug;
 
 // Goal: each rule is tested by the test that its bug names, which fails if the rule is broken.
 #[test]
@@ -10,8 +10,11 @@ fn tests_find_bugs() {
     for mutant in Mutant::ALL {
         let name = mutant.test();
         let test = test(*mutant);
-        assert!(bug::with(None, test).is_ok(), "{name} passes");
-        assert!(bug::with(Some(*mutant), test).is_err(), "{name} does not find {mutant:?}");
+        assert!(active_bug::with(None, test).is_ok(), "{name} passes");
+        assert!(
+            active_bug::with(Some(Bug::Pbft(*mutant)), test).is_err(),
+            "{name} does not find {mutant:?}"
+        );
     }
 }
 

@@ -82,7 +82,6 @@ fn effects_hold_under_pbft() {
 }
 
 // Goal: the simulator's checks of effects can fail.
-#[cfg(feature = "mutants")]
 #[test]
 fn soak_finds_bugs_of_effects() {
     for bug in ["timer-fires-early", "message-applied-again"] {

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Effect, Effects, GroupId, Input, Members, NodeId, Process, RoleId, Submission, Ticket, Time,
-    Token,
-    codec::{Decode, DecodeError, Encode},
+    Effects, GroupId, Input, Members, NodeId, Process, RoleId, Ticket, Time,
+    codec::{Decode, DecodeError},
     fast_paxos::{
         ACCEPTOR, Ballot, Config, Control, Kind, Message, PROPOSER, Proposal, Record, Role, Round,
     },
@@ -15,19 +14,13 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::{hostile::boundary_value, runner::id};
-
-const ROUNDS: u64 = 400;
-const STEPS: u64 = 150;
-
-fn number(rng: &mut ChaCha8Rng) -> u64 {
-    boundary_value(rng, 6)
-}
-
-fn ballot(rng: &mut ChaCha8Rng) -> Ballot {
-    let node = NodeId::new(1 + rng.next_u64() % 5).expect("it is positive");
-    Ballot { round: paxos::Round(number(rng)), node }
-}
+use crate::{
+    runner::id,
+    single_decree::{
+        ROUNDS, ballot, check_encodings, check_strangers_are_ignored, number, receive,
+        run_random_inputs,
+    },
+};
 
 fn proposal(rng: &mut ChaCha8Rng) -> Proposal {
     let values: [&'static [u8]; 3] = [b"", b"x", b"another value"];
@@ -69,54 +62,12 @@ fn role(seat: RoleId) -> Role {
     Role::recover((config, seat), Time::ZERO, []).expect("nothing is wrong with nothing")
 }
 
-fn receive(role: &mut Role, from: NodeId, message: Message) -> Effects<Role> {
-    let mut out = Effects::default();
-    role.step(Time::ZERO, Input::Receive { from, message }, &mut out);
-    out
-}
-
-/// Checks that changed encodings of a value are decoded or refused, without a panic.
-fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
-    value: &T,
-    rng: &mut ChaCha8Rng,
-) {
-    let bytes = value.encoded();
-    assert_eq!(&T::decode_all(Bytes::from(bytes.clone())).expect("it was encoded"), value);
-    for length in 0..bytes.len() {
-        let cut = T::decode_all(Bytes::copy_from_slice(&bytes[..length]));
-        assert_eq!(cut.err(), Some(DecodeError::Truncated), "{value:?} cut to {length}");
-    }
-    let mut longer = bytes.clone();
-    longer.push(0);
-    assert_eq!(T::decode_all(Bytes::from(longer)).err(), Some(DecodeError::Trailing));
-    let mut other = bytes.clone();
-    let place = (rng.next_u64() as usize) % other.len();
-    other[place] ^= 1 << (rng.next_u64() % 8);
-    if let Ok(decoded) = T::decode_all(Bytes::from(other.clone())) {
-        assert_eq!(decoded.encoded(), other, "an encoding stands for one value");
-    }
-}
-
 // Goal: every encoding is read back, other bytes are refused, and nothing panics.
 // Method: random messages and records, whose encodings are cut, extended, or changed in one bit.
 // Also random bytes.
 #[test]
 fn encodings_are_read_back_or_refused() {
-    let mut rng = ChaCha8Rng::seed_from_u64(1);
-    for _ in 0..2_000 {
-        let message = message(&mut rng);
-        let record = record(&mut rng);
-        check_damaged_encodings(&message, &mut rng);
-        check_damaged_encodings(&record, &mut rng);
-        let length = rng.next_u64() % 60;
-        let any: Vec<u8> = (0..length).map(|_| (rng.next_u64() % 9) as u8).collect();
-        if let Ok(message) = Message::decode_all(Bytes::from(any.clone())) {
-            assert_eq!(message.encoded(), any);
-        }
-        if let Ok(record) = Record::decode_all(Bytes::from(any.clone())) {
-            assert_eq!(record.encoded(), any);
-        }
-    }
+    check_encodings(message, record);
 }
 
 // Goal: a length is compared with the available bytes before memory is allocated. A ballot without
@@ -143,56 +94,23 @@ fn invalid_encodings_are_refused() {
     }
 }
 
-/// Draws any input that a host may hand to a role.
-fn input(rng: &mut ChaCha8Rng, seat: RoleId, written: Token) -> Input<Role> {
-    let ticket = Ticket(rng.next_u64());
-    match rng.next_u64() % 12 {
-        0 => Input::Tick,
-        1 => Input::Persisted { upto: Token(rng.next_u64() % (written.0 + 1)) },
-        2 if seat.0 == 0 => {
-            let command = Bytes::from_static(b"own");
-            Input::Submit(vec![Submission { ticket, command }])
-        }
-        3 if seat.0 == 0 => Input::Control(Control::Read(vec![ticket])),
-        _ => {
-            let from = NodeId::new(1 + rng.next_u64() % 6).expect("it is positive");
-            Input::Receive { from, message: message(rng) }
-        }
-    }
-}
-
 // Goal: no message makes a role panic or contradict its earlier messages. A restart can read back
 // the records that the role has written.
 // Method: many random inputs, from members and from other nodes.
 #[test]
 fn no_input_panics_a_role_or_breaks_a_promise() {
     for (round, seat) in (0..ROUNDS).flat_map(|round| Role::SEATS.map(|seat| (round, seat))) {
-        let mut rng = ChaCha8Rng::seed_from_u64(round << 2 | u64::from(seat.0));
         let mut role = role(seat);
-        let mut now = Time::ZERO;
-        let mut records = Vec::new();
-        let mut written = Token::default();
         let mut said: Option<(Ballot, Option<Round>)> = None;
-        for _ in 0..STEPS {
-            now = now + std::time::Duration::from_millis(rng.next_u64() % 300);
-            let mut out = Effects::default();
-            role.step(now, input(&mut rng, seat, written), &mut out);
-            assert!(out.as_slice().len() < 40, "one input asks for little");
-            for effect in out.drain() {
-                if let Effect::Persist { token, record } = effect {
-                    assert_eq!(token, written.next(), "records are numbered without gaps");
-                    written = token;
-                    records.push((token, record));
-                }
-            }
-            if let Role::Acceptor(acceptor) = &role {
+        let (now, records) = run_random_inputs(&mut role, seat, round, message, |role| {
+            if let Role::Acceptor(acceptor) = role {
                 let voted = acceptor.voted().map(|voted| voted.round);
                 let next = (acceptor.promised(), voted);
                 assert!(voted.is_none_or(|voted| next.0 >= voted.ballot));
                 assert!(said.is_none_or(|said| next.0 >= said.0 && next.1 >= said.1));
                 said = Some(next);
             }
-        }
+        });
         let config = (role.config().clone(), seat);
         let again = Role::recover(config, now, records).expect("it wrote this itself");
         match (&role, &again) {
@@ -211,13 +129,7 @@ fn no_input_panics_a_role_or_breaks_a_promise() {
 // Goal: every role ignores all messages of nodes that are not members.
 #[test]
 fn messages_of_non_members_are_ignored() {
-    let mut rng = ChaCha8Rng::seed_from_u64(7);
-    for seat in Role::SEATS {
-        let mut role = role(seat);
-        for _ in 0..500 {
-            assert!(receive(&mut role, id(5), message(&mut rng)).is_empty());
-        }
-    }
+    check_strangers_are_ignored(Role::SEATS.map(role), message);
 }
 
 fn ballot_of(round: u64, node: u64) -> Ballot {

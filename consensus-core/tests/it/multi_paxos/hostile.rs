@@ -6,7 +6,6 @@ use bytes::Bytes;
 use consensus_core::{
     Effect, Effects, GroupId, Index, Input, Members, Membership, NodeId, Process, Read, ReadLevel,
     Submission, Ticket, Time, Token,
-    codec::{Decode, DecodeError, Encode},
     colocated_roles::{Addressed, Entry},
     multi_paxos::{
         ACCEPTOR, Ballot, Config, Control, LEARNER, Message, PROPOSER, Record, Role, Value, Values,
@@ -21,7 +20,10 @@ use rand_chacha::{
 };
 
 use super::MultiPaxos;
-use crate::{hostile::boundary_value, runner::id};
+use crate::{
+    hostile::{boundary_value, check_any_bytes, check_damaged_encodings},
+    runner::id,
+};
 
 const ROUNDS: u64 = 1_600;
 const STEPS: u64 = 200;
@@ -185,28 +187,6 @@ fn promised(process: &MultiPaxos) -> Option<Ballot> {
     }
 }
 
-/// Checks that changed encodings of a value are decoded or refused, without a panic.
-fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
-    value: &T,
-    rng: &mut ChaCha8Rng,
-) {
-    let bytes = value.encoded();
-    assert_eq!(&T::decode_all(Bytes::from(bytes.clone())).expect("it was encoded"), value);
-    for length in 0..bytes.len() {
-        let cut = T::decode_all(Bytes::copy_from_slice(&bytes[..length]));
-        assert_eq!(cut.err(), Some(DecodeError::Truncated), "{value:?} cut to {length}");
-    }
-    let mut longer = bytes.clone();
-    longer.push(0);
-    assert_eq!(T::decode_all(Bytes::from(longer)).err(), Some(DecodeError::Trailing));
-    let mut other = bytes.clone();
-    let place = (rng.next_u64() as usize) % other.len();
-    other[place] ^= 1 << (rng.next_u64() % 8);
-    if let Ok(decoded) = T::decode_all(Bytes::from(other.clone())) {
-        assert_eq!(decoded.encoded(), other, "an encoding stands for one value");
-    }
-}
-
 // Goal: every encoding is read back, other bytes are refused, and nothing panics.
 // Method: random messages and records, whose encodings are cut, extended, or changed in one bit.
 // Also random bytes.
@@ -225,12 +205,8 @@ fn encodings_are_read_back_or_refused() {
         check_damaged_encodings(&Entry { seat, token: Token(number(&mut rng)), record }, &mut rng);
         let length = rng.next_u64() % 60;
         let any: Vec<u8> = (0..length).map(|_| (rng.next_u64() % 30) as u8).collect();
-        if let Ok(message) = Message::decode_all(Bytes::from(any.clone())) {
-            assert_eq!(message.encoded(), any);
-        }
-        if let Ok(record) = Record::decode_all(Bytes::from(any.clone())) {
-            assert_eq!(record.encoded(), any);
-        }
+        check_any_bytes::<Message>(&any);
+        check_any_bytes::<Record>(&any);
     }
 }
 

@@ -2,7 +2,6 @@
 
 pub(crate) mod host;
 mod hostile;
-mod orders;
 mod sim;
 pub(crate) mod trace;
 mod validation;

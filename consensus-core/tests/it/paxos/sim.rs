@@ -70,7 +70,6 @@ fn run_without_failure_is_not_shrunk<P: Deciding>() {
     assert!(shrink_decisions::<P>(&plan(0)).is_none());
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use consensus_core::{fast_paxos, mutants::Bug, paxos, sim::Flaw};
 

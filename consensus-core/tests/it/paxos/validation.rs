@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_core::{
-    Effect, Effects, GroupId, Index, Input, Members, NodeId, Process, RecoverError, RoleId,
-    Submission, SubmitError, Ticket, Time, Token,
+    Effect, GroupId, Input, Members, NodeId, Process, RecoverError, RoleId, Time, Token,
     paxos::{
-        ACCEPTOR, Ballot, Builder, CHOSEN, Config, ConfigError, Control, LEARNER, Message,
-        PROPOSER, Proposal, Quorums, Record, Role, Round,
+        ACCEPTOR, Ballot, Builder, Config, ConfigError, LEARNER, Message, PROPOSER, Proposal,
+        Quorums, Record, Role, Round,
         invariants::{Observer, Violation},
     },
 };
 
-use crate::runner::id;
+use crate::{
+    runner::id,
+    single_decree::{check_two_callers_may_wait, step},
+};
 
 fn acceptors(count: u64) -> Members {
     Members::new((1..=count).map(id)).expect("there are some")
@@ -36,12 +38,6 @@ fn ballot(round: u64, node: u64) -> Ballot {
 
 fn proposal(ballot: Ballot, value: &'static [u8]) -> Proposal {
     Proposal { ballot, value: Bytes::from_static(value) }
-}
-
-fn step(role: &mut Role, input: Input<Role>) -> Vec<Effect<Role>> {
-    let mut out = Effects::default();
-    role.step(Time::ZERO, input, &mut out);
-    out.drain().collect()
 }
 
 // Goal: an invalid configuration is refused, and the error explains what would be valid.
@@ -105,34 +101,9 @@ fn contradicting_records_are_refused() {
 #[test]
 fn waiting_callers_are_limited() {
     let config = builder().waiting_max(2).build().expect("it fits");
-    let mut role = Role::recover((config, PROPOSER), Time::ZERO, []).expect("nothing is wrong");
-    let submission = |ticket| Submission { ticket, command: Bytes::from_static(b"x") };
-    let submit = |ticket| Input::Submit(vec![submission(Ticket(ticket))]);
-    let answered = |effects: Vec<Effect<Role>>| {
-        effects.into_iter().find_map(|effect| match effect {
-            Effect::Answer { ticket, error } => Some((ticket, error)),
-            _ => None,
-        })
-    };
-    assert_eq!(answered(step(&mut role, submit(1))), None);
-    let read = |ticket| Input::Control(Control::Read(vec![Ticket(ticket)]));
-    assert_eq!(answered(step(&mut role, read(2))), None);
-    let busy = |ticket| Some((Ticket(ticket), SubmitError::Busy { limit: 2 }));
-    assert_eq!(answered(step(&mut role, submit(3))), busy(3));
-    assert_eq!(answered(step(&mut role, read(4))), busy(4));
-
-    // When a value is chosen, all waiting callers are answered. Later callers are answered at once.
+    let role = Role::recover((config, PROPOSER), Time::ZERO, []).expect("nothing is wrong");
     let chosen = Message::Chosen { proposal: proposal(ballot(1, 1), b"x") };
-    let effects = step(&mut role, Input::Receive { from: id(1), message: chosen });
-    let ready = |effects: &[Effect<Role>]| -> Vec<(Ticket, Index)> {
-        let ready = effects.iter().filter_map(|effect| match effect {
-            Effect::ReadReady { ticket, at } => Some((*ticket, *at)),
-            _ => None,
-        });
-        ready.collect()
-    };
-    assert_eq!(ready(&effects), [(Ticket(1), CHOSEN), (Ticket(2), CHOSEN)]);
-    assert_eq!(ready(&step(&mut role, submit(5))), [(Ticket(5), CHOSEN)]);
+    check_two_callers_may_wait(role, chosen);
 }
 
 /// Three acceptors, and an observer of all their steps.

@@ -6,14 +6,14 @@ use std::{
     thread,
 };
 
-use consensus_core::pbft::Mutant;
+use consensus_core::mutants::Bug;
 
 thread_local! {
-    static BUG: Cell<Option<Mutant>> = const { Cell::new(None) };
+    static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
 /// Runs a test with a bug put back. Returns an error if the test panics.
-pub(crate) fn with<T>(bug: Option<Mutant>, test: impl FnOnce() -> T) -> thread::Result<T> {
+pub(crate) fn with<T>(bug: Option<Bug>, test: impl FnOnce() -> T) -> thread::Result<T> {
     let before = BUG.replace(bug);
     let result = catch_unwind(AssertUnwindSafe(test));
     BUG.set(before);
@@ -21,6 +21,6 @@ pub(crate) fn with<T>(bug: Option<Mutant>, test: impl FnOnce() -> T) -> thread::
 }
 
 /// Returns the bug that is put back.
-pub(crate) fn current() -> Option<Mutant> {
+pub(crate) fn current() -> Option<Bug> {
     BUG.get()
 }
