@@ -152,12 +152,12 @@ fn print_restored(contents: &Contents, dir: &Path, new_name: Option<&str>) {
     }
 }
 
-/// Tells the cluster that a backup is stored. A node of an earlier release has no such route.
+/// Tells the cluster that a backup is stored.
 fn report_stored(node: &Endpoint, Stored { time_ms, interval_ms }: Stored) {
     let interval_ms = interval_ms.map(|interval| interval.to_string());
     let query =
         http::parameters(&[("time_ms", Some(time_ms.to_string())), ("interval_ms", interval_ms)]);
-    if !matches!(http::post(node, "/v1/backup/stored", &query), Ok((200 | 404, _))) {
+    if !matches!(http::post(node, "/v1/backup/stored", &query), Ok((200, _))) {
         warn(format_args!(
             "warning: the backup is stored, but {node} has not recorded that for monitoring"
         ));
