@@ -44,11 +44,6 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         self.0.get(&key)
     }
 
-    /// Returns whether there is a value for the key.
-    pub fn contains(&self, key: K) -> bool {
-        self.0.contains_key(&key)
-    }
-
     /// Returns how many values there are.
     pub(crate) fn len(&self) -> usize {
         self.0.len()

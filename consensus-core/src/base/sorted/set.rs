@@ -32,11 +32,6 @@ impl<T> SortedSet<T> {
         self.0.iter()
     }
 
-    /// Returns the smallest value.
-    pub fn first(&self) -> Option<&T> {
-        self.0.first()
-    }
-
     /// Returns the largest value.
     pub fn last(&self) -> Option<&T> {
         self.0.last()
@@ -45,11 +40,6 @@ impl<T> SortedSet<T> {
     /// Removes all values.
     pub fn clear(&mut self) {
         self.0.clear();
-    }
-
-    /// Removes the values that `keep` rejects.
-    pub fn retain(&mut self, keep: impl FnMut(&T) -> bool) {
-        self.0.retain(keep);
     }
 }
 

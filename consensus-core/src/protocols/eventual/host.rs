@@ -79,13 +79,6 @@ impl Config {
             bugs: Bugs::default(),
         }
     }
-
-    /// Puts a known bug back, for tests that must find it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(self, mutant: Mutant) -> Self {
-        Self { bugs: Bugs::only(mutant), ..self }
-    }
 }
 
 /// An input from the host to a replica.

@@ -57,11 +57,6 @@ impl KeyHistory {
         self.keyrings.iter().find(|keyring| keyring.epoch() > epoch)
     }
 
-    /// Returns the keyring that precedes an epoch.
-    pub fn before(&self, epoch: u64) -> Option<&Arc<Keyring>> {
-        self.keyrings.iter().rfind(|keyring| keyring.epoch() < epoch)
-    }
-
     /// Returns the secret key with which `node` signs under a keyring, if it has that key.
     pub fn secret_for(&self, keyring: &Keyring, node: NodeId) -> Option<&SecretKey> {
         let listed = keyring.replica(node)?;

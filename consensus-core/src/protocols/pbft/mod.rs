@@ -167,11 +167,6 @@ impl Pbft {
     pub fn state(&self) -> &State {
         &self.state
     }
-
-    /// Returns the role.
-    pub fn role(&self) -> &Role {
-        &self.role
-    }
 }
 
 impl Process for Pbft {

@@ -37,7 +37,6 @@ pub(crate) struct Engine<E> {
     pub(crate) operations: Operations,
     /// The terms that had a candidate or a leader.
     pub(crate) terms: BTreeSet<u64>,
-    pub(crate) checks_invariants: bool,
     /// The links that each fault has cut and that are not mended yet.
     cuts: SortedMap<usize, Vec<(NodeId, NodeId)>>,
     queue: BinaryHeap<Scheduled<E>>,
@@ -67,7 +66,6 @@ impl<E> Engine<E> {
             counts: Counts::default(),
             operations: Operations::default(),
             terms: BTreeSet::new(),
-            checks_invariants: plan.checks_invariants(),
             cuts: SortedMap::new(),
             queue: BinaryHeap::new(),
             scheduled: 0,

@@ -46,9 +46,6 @@ pub(crate) trait Group {
 
     /// Makes a failure of an invariant that is broken.
     fn check_verdict(&mut self, verdict: Result<(), Broken>) -> Result<(), Failure> {
-        if !self.engine().checks_invariants {
-            return Ok(());
-        }
         verdict.map_err(|broken| {
             let mut failure = self.engine().failure(Flaw::Invariant, broken.what);
             failure.evidence = broken.evidence;

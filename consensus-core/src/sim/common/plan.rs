@@ -19,7 +19,6 @@ pub struct Plan {
     faulty: Option<u64>,
     pace: u64,
     recording: bool,
-    invariants: bool,
     #[cfg(feature = "mutants")]
     bug: Option<crate::protocols::mutants::Bug>,
 }
@@ -39,7 +38,6 @@ impl Plan {
                 faulty: None,
                 pace: 1,
                 recording: false,
-                invariants: true,
                 #[cfg(feature = "mutants")]
                 bug: None,
             },
@@ -109,10 +107,6 @@ impl Plan {
 
     pub(crate) fn faulty(&self) -> Option<u64> {
         self.faulty
-    }
-
-    pub(crate) fn checks_invariants(&self) -> bool {
-        self.invariants
     }
 
     pub(crate) fn is_recording(&self) -> bool {
@@ -189,13 +183,6 @@ impl Builder {
     #[must_use]
     pub fn faulty(mut self, replicas: u64) -> Self {
         self.plan.faulty = Some(replicas);
-        self
-    }
-
-    /// Sets whether the protocol's invariants are checked, or only what callers see. Default true.
-    #[must_use]
-    pub fn invariants(mut self, checked: bool) -> Self {
-        self.plan.invariants = checked;
         self
     }
 

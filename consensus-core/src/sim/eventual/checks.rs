@@ -141,7 +141,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             (Flaw::Durability, format!("it has forgotten call {}", change.call))
         } else if let Some((_, change)) = foreign {
             (Flaw::Invariant, format!("it has merged call {} of a removed node", change.call))
-        } else if node.has_finished_round && is_member && self.engine.checks_invariants {
+        } else if node.has_finished_round && is_member {
             match self.check_state(key, &record, seen) {
                 Ok(()) => return Ok(()),
                 Err(wrong) => wrong,
@@ -205,7 +205,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             Level::Quorum => voters / 2 + 1,
             Level::All => voters,
         };
-        if stored < needed && is_certain && self.engine.checks_invariants {
+        if stored < needed && is_certain {
             let what = format!("call {number} was acknowledged at {level} with {stored} disks");
             return self.fail(Flaw::Durability, what);
         }
@@ -295,8 +295,6 @@ impl<const LAZY: bool> World<'_, LAZY> {
                 "differs from another replica"
             } else if !self.serves_all_tokens(id, &writers) {
                 "lacks the past of a session token"
-            } else if !self.engine.checks_invariants {
-                continue;
             } else if status.pending_keys > 0 || !status.hints.is_empty() {
                 "still has marks or hints"
             } else if KEYS.iter().any(has_old_writer) {

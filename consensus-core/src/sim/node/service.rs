@@ -110,7 +110,7 @@ impl<P: LogProtocol> World<'_, P> {
         let mut config = server::Config::new(node, self.group, environment.election_timeout);
         config.heartbeat = environment.heartbeat;
         config.keys_max = serving.keys_max.unwrap_or(config.keys_max);
-        config.checks = self.engine.checks_invariants.then_some(Checks::AnyProgram);
+        config.checks = Some(Checks::AnyProgram);
         config.digest_every = serving.digest_every;
         if serving.keys_max.is_some() && self.script.byzantine.is_none() {
             config.key_lifetime *= 2;

@@ -90,20 +90,9 @@ impl<D: Disk> Draft<D> {
         self.save_within::<S>(replica, || u64::MAX)
     }
 
-    /// Writes `replica` as [`save`](Self::save) does, and frees it before the snapshot is read
-    /// back. So no more than one copy of the state is in memory.
-    ///
-    /// # Errors
-    /// As [`save`](Self::save).
-    pub fn save_and_drop<S: StateMachine>(
-        self,
-        replica: Replica<S>,
-    ) -> Result<Manifest, SnapshotError> {
-        self.save_within::<S>(replica, || u64::MAX)
-    }
-
-    /// Writes `replica` as [`save_and_drop`](Self::save_and_drop) does. It then calls `bytes_max`,
-    /// and reads a longer snapshot back in parts of at most that length.
+    /// Writes `replica` as [`save`](Self::save) does. An owned one is freed before the snapshot is
+    /// read back, so that only one copy of the state is in memory. It then calls `bytes_max`, and
+    /// reads a longer snapshot back in parts of at most that length.
     ///
     /// # Errors
     /// As [`save`](Self::save), also if the state cannot be divided into such parts.

@@ -140,7 +140,7 @@ pub(crate) fn save<S: StateMachine>(
 ) -> Result<Manifest, SnapshotError> {
     let members: Members = (1..=3).map(id).collect();
     let cut = Cut { index: replica.applied(), term: 1, membership: members.into() };
-    Draft::begin(disk, GROUP, cut, 64)?.save_and_drop(replica)
+    Draft::begin(disk, GROUP, cut, 64)?.save_within(replica, || u64::MAX)
 }
 
 /// Checks random values of a type. An accepted value has the encoding of `rmp_serde`, and never

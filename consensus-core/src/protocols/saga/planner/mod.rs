@@ -125,11 +125,6 @@ impl Saga {
         }
     }
 
-    /// Returns the id of the saga.
-    pub fn id(&self) -> SagaId {
-        self.id
-    }
-
     /// Returns its definition.
     pub fn graph(&self) -> &Graph {
         &self.graph

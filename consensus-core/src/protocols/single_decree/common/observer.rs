@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
-    ACCEPTOR, Acceptor, Ballot, CHOSEN, Control, LEARNER, Message, Number, PROPOSER, Proposal,
-    Quorums, Record, Role,
+    ACCEPTOR, Acceptor, Ballot, CHOSEN, Control, Message, Number, PROPOSER, Proposal, Quorums,
+    Record, Role,
     disk_mirror::DiskMirror,
     invariants::{Violation, accepted, is_as_written, promised},
 };
@@ -331,16 +331,5 @@ impl Observer {
             }
         }
         Ok(())
-    }
-
-    /// Returns the learners that have durably learned the chosen value.
-    pub fn learned(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let learners = self.mirrors.iter().filter(|((_, seat), _)| *seat == LEARNER);
-        learners.filter(|(_, mirror)| mirror.chosen.is_some()).map(|((node, _), _)| *node)
-    }
-
-    /// Returns the chosen proposal, according to the acceptors' durable records.
-    pub fn chosen(&self) -> Option<&Proposal> {
-        self.chosen.as_ref()
     }
 }
