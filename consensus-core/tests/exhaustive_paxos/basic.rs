@@ -111,22 +111,12 @@ fn find_bugs(proposers: &Proposers) {
 #[test]
 fn no_order_of_paxos_chooses_two_values() {
     check_outcomes(TWO_PROPOSERS);
+    check_outcomes(THREE_PROPOSERS);
 }
 
 // Goal: the search is strong enough to find known bugs.
 #[test]
 fn orders_find_paxos_bugs() {
     find_bugs(TWO_PROPOSERS);
-}
-
-// Goal: only one value is chosen if each of the three ballots has a value of its own.
-#[test]
-fn soak_no_order_of_three_proposers_chooses_two_values() {
-    check_outcomes(THREE_PROPOSERS);
-}
-
-// Goal: that search finds the known bugs too.
-#[test]
-fn soak_orders_of_three_proposers_find_paxos_bugs() {
     find_bugs(THREE_PROPOSERS);
 }
