@@ -75,7 +75,7 @@ pub(super) struct Call<W> {
     /// not.
     pub(super) envelope: Option<Bytes>,
     /// Whether `envelope` names predecessors.
-    pub(super) names_predecessors: bool,
+    pub(super) has_predecessors: bool,
     pub(super) place: Place,
     /// Attempts that may have reached a log, or may still do so.
     pub(super) open: OpenAttempts,
@@ -161,7 +161,7 @@ impl<W> Call<W> {
             deadline: None,
             identity: None,
             envelope: None,
-            names_predecessors: false,
+            has_predecessors: false,
             place: Place::default(),
             open: OpenAttempts::default(),
             sent: 0,
@@ -183,7 +183,7 @@ impl<W> Call<W> {
     /// Returns whether it is a command with an idempotency key that may still get a number. It needs
     /// one only to follow an unanswered command, or to be followed by one.
     pub(super) fn may_use_session(&self) -> bool {
-        matches!(self.ask, Some(Ask::Keyed { .. }))
+        self.is_keyed()
             && self.identity.is_none()
             && self.open.is_empty()
             && !self.place.lines.is_empty()
@@ -237,7 +237,7 @@ impl<W> Call<W> {
             Some(Ask::Command(command)) => BodyRef::InSession { numbered: numbered?, command },
             Some(Ask::Query { .. } | Ask::Admin(_)) => return None,
         };
-        self.names_predecessors = !predecessors.is_empty();
+        self.has_predecessors = !predecessors.is_empty();
         let start = buffer.len();
         let envelope = EnvelopeRef { at: self.created_at, predecessors, body };
         buffer.reserve(envelope.size_hint());
@@ -288,6 +288,10 @@ impl<W> Call<W> {
     /// Returns whether the deadline has passed.
     pub(super) fn is_over(&self, now: Time) -> bool {
         self.deadline.is_some_and(|deadline| now >= deadline)
+    }
+
+    pub(super) fn is_keyed(&self) -> bool {
+        matches!(self.ask, Some(Ask::Keyed { .. }))
     }
 
     pub(super) fn is_query(&self) -> bool {

@@ -36,6 +36,7 @@ use call_table::CallTable;
 pub use effect::ClientEffect;
 pub use error::CallError;
 pub use leader_discovery::{BACKOFF, ClusterInfo, FORGET, LeaderDiscovery, Move, WATCH};
+pub use order::OrderedBy;
 use order::{Lines, Rank};
 use routing::Routing;
 use unanswered::Unanswered;
@@ -100,6 +101,7 @@ pub struct Client<W = ()> {
     unanswered: Unanswered,
     calls: CallTable<Call<W>>,
     lines: Lines,
+    ordered_by: OrderedBy,
     batch: OpenBatch<W>,
     /// The number of callers in `calls` beyond one for each call.
     earlier_callers: usize,
@@ -130,6 +132,7 @@ impl<W> Client<W> {
             unanswered: Unanswered::default(),
             calls: CallTable::new(),
             lines: Lines::default(),
+            ordered_by: OrderedBy::Predecessors,
             batch: OpenBatch::default(),
             earlier_callers: 0,
             calls_max: SESSION_WINDOW as usize / 2,
@@ -179,6 +182,11 @@ impl<W> Client<W> {
     /// Sets the node that gets the entries of transactions, and calls that were refused as locked.
     pub(crate) fn set_arbiter(&mut self, node: Option<NodeId>) {
         self.routing.arbiter = node;
+    }
+
+    /// Sets what keeps the next attempts in order. At first, their predecessors do.
+    pub fn set_ordered_by(&mut self, ordered_by: OrderedBy) {
+        self.ordered_by = ordered_by;
     }
 
     /// Returns whether no call is in flight. Then [`Client::tick`] has no effect.
@@ -419,8 +427,9 @@ impl<W> Client<W> {
         // request beyond the session's window may fit later, if an earlier attempt of the same
         // command arrives. A command that one leader cannot read may have been accepted by another.
         let settled = call.open.is_empty();
-        // So may one whose rejection is not stored under its key.
-        let is_unstored = matches!(call.ask, Some(Ask::Keyed { .. }))
+        // So may one whose rejection is stored neither under its key nor in a session.
+        let is_unstored = call.is_keyed()
+            && call.identity.is_none()
             && matches!(rejection, Rejection::NotYet | Rejection::Busy);
         let is_doubtful = (rejection == Rejection::Malformed || is_unstored) && !settled;
         let is_passing = matches!(rejection, Rejection::SessionWindow | Rejection::Locked);
@@ -457,12 +466,11 @@ impl<W> Client<W> {
         {
             self.session = Session::Closed;
         }
-        let may_repeat = call.open.is_empty() || matches!(call.ask, Some(Ask::Keyed { .. }));
+        let may_repeat = call.open.is_empty() || call.is_keyed();
         if !may_repeat {
             return self.finish(id, Err(CallError::SessionExpired), out);
         }
-        call.identity = None;
-        call.take_out_of_envelope();
+        self.release_number(id);
         self.make_ready(id);
     }
 
@@ -481,16 +489,22 @@ impl<W> Client<W> {
     /// Frees the number of a waiting command. It would soon keep all later ones out of the session's
     /// window, even the entry that ends a lock. Only a command that is in no log can take a new one.
     fn release_old_number(&mut self, id: CallId) {
+        let Some(call) = self.calls.get(id) else { return };
+        let is_old = call.identity.is_some_and(|(_, number)| {
+            self.unanswered.next().0.saturating_sub(number.0) >= SESSION_WINDOW / 4
+        });
+        if is_old && call.open.is_empty() {
+            self.release_number(id);
+        }
+    }
+
+    /// Takes a command out of its session.
+    fn release_number(&mut self, id: CallId) {
         let Some(call) = self.calls.get_mut(id) else { return };
-        if let (Session::Open(session), Some((call_session, number))) =
-            (self.session, call.identity)
-            && session == call_session
-            && call.open.is_empty()
-            && self.unanswered.next().0 - number.0 >= SESSION_WINDOW / 4
-        {
+        let Some((call_session, number)) = call.identity.take() else { return };
+        call.take_out_of_envelope();
+        if matches!(self.session, Session::Open(session) if session == call_session) {
             self.unanswered.remove(number);
-            call.identity = None;
-            call.take_out_of_envelope();
         }
     }
 

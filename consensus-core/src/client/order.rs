@@ -13,11 +13,30 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 use twox_hash::XxHash3_64;
 
-use super::{Ask, CallId, Client};
+use super::{Ask, CallId, Client, call::Call};
 use crate::state::{
     effects::EffectCommand,
     replica::{Batch, GroupCommand, Predecessor, SessionId, with_key_of},
 };
+
+/// What keeps the commands to one key in order once they are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OrderedBy {
+    /// Each attempt names its predecessors.
+    Predecessors,
+    /// The host sends attempts in order, and one signed request with several of them at a time.
+    Host,
+    /// The receiver may run release 0.1.4, which cannot read predecessors. A command can then
+    /// overtake one that is lost or refused.
+    Nothing,
+}
+
+impl OrderedBy {
+    /// Returns the best means towards receivers that can or cannot read predecessors.
+    pub fn best(are_predecessors_read: bool) -> Self {
+        if are_predecessors_read { Self::Predecessors } else { Self::Nothing }
+    }
+}
 
 /// The hash of a key and a sender. A state without keys counts as one key.
 type Line = u64;
@@ -74,8 +93,8 @@ impl Lines {
     }
 }
 
-/// Returns the line of a command. The framework's own requests must pass the commands that wait
-/// for them, so only deletions and the commands of singletons have one.
+/// Returns the line of a command. Of the framework's requests, only deletions and the commands of
+/// singletons have one. The others must pass the commands that wait for them.
 #[inline]
 fn line_of(command: &[u8], is_from_sink: bool) -> Option<Line> {
     let is_of_caller = !GroupCommand::is_encoded_in(command)
@@ -126,25 +145,31 @@ impl<W> Client<W> {
     /// `session` is the one in which that attempt is sent, if any.
     pub(super) fn predecessors(
         &self,
-        place: &Place,
+        call: &Call<W>,
         session: Option<SessionId>,
     ) -> Result<Vec<u8>, Blocked> {
         let mut named = SmallVec::<CallId, 8>::new();
         let mut list = Vec::new();
-        for id in self.lines.ahead_of(place) {
+        for id in self.lines.ahead_of(&call.place) {
             if named.contains(&id) {
                 continue;
             }
             named.push(id);
             let earlier = self.calls.get(id).expect("a call that ends leaves its lines");
-            match earlier.identity {
-                Some((its_session, request))
-                    if earlier.place.is_on_course && Some(its_session) == session =>
-                {
+            let blocked = Blocked { is_behind_lock: earlier.is_locked };
+            if !earlier.place.is_on_course {
+                return Err(blocked);
+            }
+            match self.ordered_by {
+                OrderedBy::Predecessors => {
+                    let in_session = earlier.identity.filter(|(other, _)| Some(*other) == session);
+                    let (_, request) = in_session.ok_or(blocked)?;
                     let batch_length = earlier.batch_length();
                     Predecessor { request, batch_length }.append_to(&mut list);
                 }
-                Some(_) | None => return Err(Blocked { is_behind_lock: earlier.is_locked }),
+                // An expired session would refuse only the earlier one.
+                OrderedBy::Host if call.is_keyed() && !earlier.is_keyed() => return Err(blocked),
+                OrderedBy::Host | OrderedBy::Nothing => {}
             }
         }
         Ok(list)

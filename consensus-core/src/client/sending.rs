@@ -5,8 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{
-    ATTEMPTS_MAX, Admin, Ask, CallError, CallId, Client, ClientEffect, Session, call::Call,
-    order::Blocked,
+    ATTEMPTS_MAX, Admin, Ask, CallError, CallId, Client, ClientEffect, Session,
+    call::Call,
+    order::{Blocked, OrderedBy},
 };
 use crate::{
     base::{
@@ -100,15 +101,26 @@ impl<W> Client<W> {
             return;
         }
         let wants_session = |call: &Call<W>| {
-            call.needs_session() || (call.may_use_session() && self.has_predecessor(&call.place))
+            call.needs_session() || (self.numbers_keyed(call) && self.has_predecessor(&call.place))
         };
         if self.ready.iter().any(|id| self.calls.get(*id).is_some_and(wants_session)) {
             self.session = Session::Opening(self.start(Call::opening_session(wall), None));
         }
     }
 
+    /// Returns whether a command with an idempotency key gets a number once a session is open.
+    fn numbers_keyed(&self, call: &Call<W>) -> bool {
+        self.ordered_by == OrderedBy::Predecessors && call.may_use_session()
+    }
+
     /// Decides whether a ready call can be sent, and appends its envelope to `buffer`.
     fn prepare(&mut self, id: CallId, buffer: &mut Vec<u8>) -> SendDecision {
+        if self.ordered_by != OrderedBy::Predecessors
+            && self.calls.get(id).is_some_and(Call::is_keyed)
+        {
+            // The receiver could not read its number either.
+            self.release_number(id);
+        }
         let Some(call) = self.calls.get(id) else { return SendDecision::Ended };
         let Some(to) = self.routing.target_of(call) else { return SendDecision::Wait };
         if call.sent >= ATTEMPTS_MAX {
@@ -116,7 +128,7 @@ impl<W> Client<W> {
         }
         // The session in which the call now gets a number.
         let new_session = match self.session {
-            Session::Open(session) if call.needs_session() || call.may_use_session() => {
+            Session::Open(session) if call.needs_session() || self.numbers_keyed(call) => {
                 Some(session)
             }
             Session::Opening(_) | Session::Closed if call.needs_session() => {
@@ -130,7 +142,7 @@ impl<W> Client<W> {
             return SendDecision::Wait;
         }
         let session = new_session.or_else(|| Some(call.identity?.0));
-        let predecessors = match self.predecessors(&call.place, session) {
+        let predecessors = match self.predecessors(call, session) {
             Ok(predecessors) => predecessors,
             Err(blocked) => return self.on_blocked(id, blocked),
         };
@@ -140,7 +152,7 @@ impl<W> Client<W> {
         if let Some(session) = new_session {
             call.identity = Some((session, self.unanswered.push()));
         }
-        if new_session.is_some() || call.names_predecessors || !predecessors.is_empty() {
+        if new_session.is_some() || call.has_predecessors || !predecessors.is_empty() {
             call.take_out_of_envelope();
         }
         if call.envelope.is_some() {

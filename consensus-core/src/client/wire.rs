@@ -13,7 +13,7 @@ use crate::{
         membership::{change::ChangeError, voters::NodeId},
         read::ReadLevel,
     },
-    state::replica::{Envelope, Rejection},
+    state::replica::Rejection,
 };
 
 /// A client's request to a replica.
@@ -83,17 +83,6 @@ pub enum Failure {
     Refused(SubmitError),
     /// The request was committed, but there is no reply.
     Rejected(Rejection),
-}
-
-impl Request {
-    /// Returns the request for a receiver that may run release 0.1.4: see [`Envelope::unordered`].
-    #[must_use]
-    pub fn unordered(self) -> Self {
-        match self {
-            Self::Propose(entry) => Self::Propose(Envelope::unordered(entry)),
-            Self::Query { .. } | Self::Admin(_) => self,
-        }
-    }
 }
 
 impl Encode for Request {

@@ -68,8 +68,8 @@ pub use self::{
 use crate::{
     base::{codec::Encode, time::Time},
     client::{
-        Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, Request, Response,
-        Terms,
+        Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, OrderedBy, Request,
+        Response, Terms,
     },
     contract::{
         error::SubmitError,
@@ -396,7 +396,7 @@ impl<C, R> Server<C, R> {
     /// Returns whether a node can read the predecessors in an entry. The group's version does not
     /// show that to a witness, or to a replica that lags.
     #[inline]
-    fn knows_order(&self, node: NodeId) -> bool {
+    fn reads_predecessors(&self, node: NodeId) -> bool {
         node == self.config.node
             || self.rules().versions().orders_commands()
             || self.releases().of(node).is_some_and(|release| release.versions().orders_commands())
@@ -460,9 +460,6 @@ impl<C, R> Server<C, R> {
     /// Proposes an entry, refuses it, or lets it wait.
     fn admit(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
         let Some(mut entry) = self.pass_or_wait(now, entry, out) else { return };
-        if !self.replica.versions().orders_commands() {
-            entry.command = Envelope::unordered(entry.command);
-        }
         let is_from_sink = self.admission.tickets_of_sinks.contains(&entry.ticket);
         let commands = match self.check_entry(now, &entry.command, is_from_sink, out) {
             Ok(commands) => commands,
@@ -532,9 +529,11 @@ impl<C, R> Server<C, R> {
     fn flush_client(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let stamp = self.stamps.latest();
         if !self.client.is_idle() {
-            if self.config.is_leaderless {
-                self.client.set_arbiter(self.arbiter(now));
-            }
+            let arbiter = self.config.is_leaderless.then(|| self.arbiter(now)).flatten();
+            self.client.set_arbiter(arbiter);
+            let mut receivers = self.client.leader().into_iter().chain(arbiter);
+            let are_predecessors_read = receivers.all(|node| self.reads_predecessors(node));
+            self.client.set_ordered_by(OrderedBy::best(are_predecessors_read));
             self.client.flush(now.time, stamp, &mut self.unsent.client);
         }
         // Requests that are refused at once produce new effects.
@@ -560,6 +559,12 @@ impl<C, R> Server<C, R> {
         let holds_reads = self.holds_reads();
         let Unsent { submissions, reads, .. } = &mut self.unsent;
         if !submissions.is_empty() {
+            // This is the last moment for it, because an entry may have waited for the raise.
+            if !self.replica.versions().orders_commands() {
+                for entry in submissions.iter_mut() {
+                    entry.command = Envelope::unordered(mem::take(&mut entry.command));
+                }
+            }
             out.push(Effect::Protocol(ProtocolInput::Submit(mem::take(submissions))));
         }
         if !reads.is_empty() && !holds_reads {
@@ -588,9 +593,6 @@ impl<C, R> Server<C, R> {
                 self.on_own_call_finished(now, call, result.ok(), out)
             }
             ClientEffect::Request { to, attempt, call, mut request } => {
-                if !self.knows_order(to) {
-                    request = request.unordered();
-                }
                 if let Request::Propose(entry) = &mut request {
                     out.push(Effect::Note(Event::Attempted(call, entry.clone())));
                     self.mark_if_from_sink(call, entry);

@@ -12,12 +12,13 @@ use std::{
 use tokio::sync::Notify;
 use twox_hash::XxHash3_64;
 
-use super::pending_call::CallSink;
+use super::{pending_call::CallSink, source::Source};
 use crate::base::sync::lock;
 
 type Sink = Arc<dyn CallSink>;
 
-/// The unanswered commands of a router, by the hash of their key.
+/// The unanswered commands of a router, by the hash of their key and their source. The gate of a
+/// region keeps no order between sources.
 #[derive(Default)]
 pub(super) struct Lines(Mutex<HashMap<u64, Line>>);
 
@@ -29,7 +30,7 @@ struct Line {
     running: usize,
     region: usize,
     last_sent: u64,
-    /// The newest command that may have taken effect.
+    /// The newest command that has taken effect.
     last_applied: u64,
     waiting: BTreeMap<u64, Arc<Notify>>,
     /// Whether a command that has waited is being passed to its region.
@@ -57,8 +58,13 @@ impl Line {
 
 impl Lines {
     /// Adds a new command. It may go to `region` at once if its turn [runs](Turn::is_running).
-    pub(super) fn join(self: &Arc<Self>, key: &[u8], region: Option<&Sink>) -> Turn {
-        let key_hash = XxHash3_64::oneshot(key);
+    pub(super) fn join(
+        self: &Arc<Self>,
+        key: &[u8],
+        source: Source,
+        region: Option<&Sink>,
+    ) -> Turn {
+        let key_hash = XxHash3_64::oneshot(key) ^ source as u64;
         let mut lines = lock(&self.0);
         let line = lines.entry(key_hash).or_default();
         line.last_number += 1;
@@ -83,7 +89,7 @@ impl Lines {
     }
 }
 
-/// The place of a command in its line. A command that ends while it runs may have taken effect.
+/// The place of a command in its line. A command that ends while it runs has taken effect.
 pub(super) struct Turn {
     lines: Arc<Lines>,
     key_hash: u64,
@@ -102,7 +108,7 @@ impl Turn {
         self.is_running
     }
 
-    /// Notes that the command has come back without an effect.
+    /// Notes that the command has come back, and is not known to have taken effect.
     pub(super) fn step_back(&mut self) {
         if std::mem::take(&mut self.is_running) {
             self.lines.change(self.key_hash, |line| {
@@ -114,7 +120,7 @@ impl Turn {
 
     /// Waits until the command may go to the region that `owner` names, and returns that region.
     ///
-    /// Returns `None` if a later command may have taken effect. That happens only if the key has
+    /// Returns `None` if a later command has taken effect. That happens only if the key has
     /// returned to the former region in between.
     pub(super) async fn wait(
         &mut self,
@@ -184,10 +190,11 @@ mod tests {
     fn commands_follow_their_key_in_order() {
         let [old, new]: [Sink; 2] = [Arc::new(Region), Arc::new(Region)];
         let lines = Arc::new(Lines::default());
-        let [mut first, mut second] = [(); 2].map(|()| lines.join(b"a", Some(&old)));
-        let mut third = lines.join(b"a", Some(&new));
+        let [mut first, mut second] =
+            [(); 2].map(|()| lines.join(b"a", Source::Caller, Some(&old)));
+        let mut third = lines.join(b"a", Source::Caller, Some(&new));
         assert_eq!([&first, &second, &third].map(Turn::is_running), [true, true, false]);
-        assert!(lines.join(b"b", Some(&new)).is_running());
+        assert!(lines.join(b"b", Source::Caller, Some(&new)).is_running());
 
         second.step_back();
         assert_eq!(may_go(&mut second, &new), None);
@@ -196,7 +203,7 @@ mod tests {
         for turn in [&mut first, &mut second, &mut third] {
             assert_eq!(may_go(turn, &new), Some(true));
         }
-        assert!(lines.join(b"a", Some(&new)).is_running());
+        assert!(lines.join(b"a", Source::Caller, Some(&new)).is_running());
         drop([first, second, third]);
         assert!(lock(&lines.0).is_empty());
     }
@@ -206,7 +213,7 @@ mod tests {
     fn overtaken_command_is_given_up() {
         let region: Sink = Arc::new(Region);
         let lines = Arc::new(Lines::default());
-        let [mut first, second] = [(); 2].map(|()| lines.join(b"a", Some(&region)));
+        let [mut first, second] = [(); 2].map(|()| lines.join(b"a", Source::Caller, Some(&region)));
         first.step_back();
         assert_eq!(may_go(&mut first, &region), None);
         drop(second);

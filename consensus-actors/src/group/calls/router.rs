@@ -397,13 +397,13 @@ impl CallSink for Router {
             Some(_) | None => None,
         };
         let keeps_order = call.is_new_work() && !matches!(call.ask, Ask::Query { .. });
-        let join = |key: &[u8]| self.lines.join(key, sink.as_ref());
+        let join = |key: &[u8]| self.lines.join(key, call.source, sink.as_ref());
         let turn = keeps_order.then(|| with_key_of(operation(&call.ask), join)).flatten();
-        // A command that must wait for earlier ones takes the same way as one without a region.
-        let sink = sink.filter(|_| turn.as_ref().is_none_or(Turn::is_running));
+        // Without a region, the call first fails, and so gets new routes.
+        let must_wait = sink.is_some() && turn.as_ref().is_some_and(|turn| !turn.is_running());
         let until =
             Instant::now() + call.deadline.map_or(self.deadline, crate::base::duration::bounded);
-        let retry = Retry {
+        let retry = Box::new(Retry {
             router: self,
             ask: call.ask.clone(),
             is_delete: call.eventual.is_delete,
@@ -416,8 +416,13 @@ impl CallSink for Router {
             turn,
             sink,
             outcome: Outcome::NotApplied,
-        };
-        Box::new(retry).send(call);
+        });
+        if !must_wait {
+            return retry.send(call);
+        }
+        let runtime = retry.router.runtime.clone();
+        let error = retry.router.moved();
+        spawn_on(&runtime, retry.send_in_turn(error, call.answer));
     }
 
     fn group(&self) -> Option<&HostedGroupInfo> {
@@ -463,8 +468,7 @@ impl Retry {
         }
         let error = error.having(self.outcome);
         let may_new_routes_help = error.code() == Code::Moved || is_deleted || has_foreign_token;
-        let has_no_effect = may_new_routes_help || self.outcome == Outcome::NotApplied;
-        if let Some(turn) = self.turn.as_mut().filter(|_| has_no_effect) {
+        if let Some(turn) = self.turn.as_mut().filter(|_| self.outcome != Outcome::Applied) {
             turn.step_back();
         }
         if !may_new_routes_help {
@@ -483,15 +487,20 @@ impl Retry {
             // The token may be valid, so the caller gets an error that invites a retry.
             let error = if has_foreign_token { self.router.moved() } else { error };
             let error = error.having(self.outcome);
-            let Self { router, ask, turn: Some(turn), until, .. } = &mut *self else {
-                let owner = self.router.owner_of(&self.ask);
-                return self.send_again(owner, error, answer);
-            };
-            match timeout_at(*until, turn.wait(|| router.owner_of(ask))).await {
-                Ok(Some((owner, _sending))) => self.send_again(owner, error, answer),
-                Ok(None) | Err(_) => answer.send(Err(error)),
-            }
+            self.send_in_turn(error, answer).await;
         });
+    }
+
+    /// Sends the call once the earlier commands to its key allow that, or fails it with `error`.
+    async fn send_in_turn(mut self: Box<Self>, error: Error, answer: Responder) {
+        let Self { router, ask, turn: Some(turn), until, .. } = &mut *self else {
+            let owner = self.router.owner_of(&self.ask);
+            return self.send_again(owner, error, answer);
+        };
+        match timeout_at(*until, turn.wait(|| router.owner_of(ask))).await {
+            Ok(Some((owner, _sending))) => self.send_again(owner, error, answer),
+            Ok(None) | Err(_) => answer.send(Err(error)),
+        }
     }
 
     fn time_left(&self) -> Duration {

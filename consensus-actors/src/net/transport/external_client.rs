@@ -21,6 +21,7 @@ use consensus_core::{
     GroupId,
     client::{Attempted, ClusterInfo, Response},
     codec::{Decode, Encode},
+    replica::FRAMEWORK_VERSION,
 };
 use tokio::{
     sync::{
@@ -150,6 +151,8 @@ pub(crate) trait ClientEndpoint: Send + Sync {
 struct Conditions {
     framework_version: u32,
     sync_time_ms: u32,
+    /// The version that this node can read. A client of release 0.1.4 ignores it.
+    known_version: u32,
 }
 
 impl Conditions {
@@ -157,6 +160,7 @@ impl Conditions {
         Self {
             framework_version: endpoint.framework_version(),
             sync_time_ms: endpoint.sync_time_ms().into(),
+            known_version: FRAMEWORK_VERSION,
         }
     }
 }
@@ -165,8 +169,7 @@ impl Encode for Conditions {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend(self.framework_version.to_le_bytes());
         out.extend(self.sync_time_ms.to_le_bytes());
-        // The version that this node can read. A client of release 0.1.4 ignores it.
-        out.extend(consensus_core::replica::FRAMEWORK_VERSION.to_le_bytes());
+        out.extend(self.known_version.to_le_bytes());
     }
 }
 

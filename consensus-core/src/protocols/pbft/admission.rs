@@ -73,9 +73,12 @@ impl State {
         // A key in quotes may have each byte escaped.
         let has_long_key =
             matches!(body, BodyRef::Keyed { key, .. } if key.len() > 2 * KEY_BYTES_MAX + 2);
+        // Backups of release 0.1.4 would refuse the whole batch. A replica waits until none is left.
+        let may_be_unreadable = !is_replica && replica::Envelope::is_ordered(entry);
         // Only a leader's check keeps commands that read their index out of batches.
         has_valid_number
             && !has_long_key
+            && !may_be_unreadable
             && !replica::is_marked(entry)
             && replica::Batch::in_entry(entry).is_none()
             && match GroupCommand::in_entry(entry) {

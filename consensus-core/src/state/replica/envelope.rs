@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Predecessors;
+use super::{Predecessors, is_marked, marked};
 use crate::{
     base::{
         codec::{Decode, DecodeError, Encode, put_bytes, put_u64},
@@ -29,9 +29,6 @@ const HAS_PREDECESSORS: u8 = 0x40;
 
 /// The first byte of a command that has both an idempotency key and a number in a session.
 const KEYED_IN_SESSION: u8 = 4;
-
-/// An entry with one of these bits is ordered among those of its client.
-const ORDERED: u8 = HAS_PREDECESSORS | KEYED_IN_SESSION;
 
 /// A client's session: the index of the entry that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,7 +73,8 @@ impl Numbered {
     }
 }
 
-/// A command as it is stored in the log, without what orders it among those of its client.
+/// A command as it is stored in the log. This type leaves out the entry's predecessors, and the
+/// session of a keyed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// The time when the command was created, by the clocks of the voters: see
@@ -147,14 +145,23 @@ impl Envelope {
 }
 
 impl Envelope {
-    /// Returns an encoded envelope without what orders it among the commands of its client. Release
-    /// 0.1.4 cannot read that part.
+    /// Returns whether an encoded envelope has predecessors, or is a keyed command in a session.
+    /// Release 0.1.4 can read neither.
+    #[inline]
+    pub(crate) fn is_ordered(encoded: &[u8]) -> bool {
+        encoded.first().is_some_and(|tag| tag & (HAS_PREDECESSORS | KEYED_IN_SESSION) != 0)
+    }
+
+    /// Returns an encoded envelope without its predecessors, and a keyed command without its session.
     #[inline]
     pub fn unordered(encoded: Bytes) -> Bytes {
-        if encoded.first().is_none_or(|tag| tag & ORDERED == 0) {
+        if !Self::is_ordered(&encoded) {
             return encoded;
         }
-        Self::of_entry(encoded.clone()).map_or(encoded, |envelope| envelope.encoded().into())
+        match Self::of_entry(encoded.clone()) {
+            Ok(envelope) => marked(envelope.encoded().into(), is_marked(&encoded)),
+            Err(_) => encoded,
+        }
     }
 
     fn borrowed(&self) -> EnvelopeRef<'_> {
@@ -317,10 +324,10 @@ fn chunk<const LENGTH: usize>(input: &[u8]) -> Result<([u8; LENGTH], &[u8]), Dec
 }
 
 impl Decode for Envelope {
-    /// Reads an envelope that must fill `input` to its end, and has nothing that this type lacks.
+    /// Reads an envelope that must fill `input` to its end, and is neither marked nor ordered.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         match input.first() {
-            Some(&tag) if tag & (COMMUTES | ORDERED) != 0 => {
+            Some(&tag) if is_marked(input) || Self::is_ordered(input) => {
                 Err(DecodeError::UnknownTag { what: "envelope", tag })
             }
             Some(_) | None => Self::of_entry(std::mem::take(input)),

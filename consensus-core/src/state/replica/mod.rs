@@ -521,18 +521,29 @@ impl<S: AnyState + ?Sized> Replica<S> {
             RequestCheck::Fresh => {
                 let has_ended = |earlier| self.sessions.has_ended(session, earlier);
                 let has_turn = envelope.predecessors.iter().all(has_ended);
-                if !has_turn && !self.bugs.has(Mutant::PredecessorsIgnored) {
-                    return Err(Rejection::OutOfTurn);
-                }
-                let reply = self.apply_body(envelope.body, read);
-                // A locked command has changed nothing, and is sent again.
-                if !matches!(reply, Err(Rejection::Locked)) {
+                let reply = if has_turn || self.bugs.has(Mutant::PredecessorsIgnored) {
+                    self.apply_body(envelope.body, read)
+                } else {
+                    Err(self.reject_early_command(command))
+                };
+                // Such a command has changed nothing, and is sent again.
+                if !matches!(reply, Err(Rejection::Locked | Rejection::OutOfTurn)) {
                     self.sessions.remember(session, request, command, reply.clone());
                 }
                 reply
             }
             RequestCheck::Repeated(reply) => reply,
             RequestCheck::Refused(rejection) => Err(rejection),
+        }
+    }
+
+    /// Returns the rejection of a command that is ahead of its predecessors. If its key has moved, it
+    /// is told so at once. Otherwise each command to that key would need a round trip of its own.
+    #[cold]
+    fn reject_early_command(&self, command: &[u8]) -> Rejection {
+        match with_key_of(command, |key| self.check_key(key, true)) {
+            Some(Err(Rejection::Moved)) => Rejection::Moved,
+            Some(_) | None => Rejection::OutOfTurn,
         }
     }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, SubmitError, Time,
     client::{
-        Answered, Ask, Attempt, CallError, Client, ClientEffect, Failure, Request, RetryTimes,
-        Terms,
+        Answered, Ask, Attempt, CallError, Client, ClientEffect, Failure, OrderedBy, Request,
+        RetryTimes, Terms,
     },
     replica::{Envelope, SESSION_LIFETIME},
     transaction::Decision,
@@ -240,6 +240,19 @@ fn keyed_commands_outlast_their_session() {
     world.flush();
     world.link.clear();
     world.now = world.now + RETRY_AFTER;
+    world.deliver_all();
+    world.assert_in_order("x");
+}
+
+// Goal: without predecessors, a keyed command does not pass one whose session has expired.
+#[test]
+fn expired_session_keeps_the_order_without_predecessors() {
+    let mut world = World::new();
+    world.client.set_ordered_by(OrderedBy::Host);
+    world.group.now = world.group.now + SESSION_LIFETIME * 2;
+    [Form::Single, Form::WithKey].into_iter().for_each(|form| world.credit("x", form));
+    world.flush();
+    assert!(world.link.iter().all(|(_, entry)| Envelope::unordered(entry.clone()) == entry));
     world.deliver_all();
     world.assert_in_order("x");
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use consensus_core::{
     NodeId, SubmitError, Time,
     client::{
-        Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Response,
+        Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, OrderedBy,
+        Response,
     },
     codec::{Decode, DecodeError, take_u32},
     replica::Versions,
@@ -66,8 +67,6 @@ pub(crate) struct ConnectionTask {
     search: Option<GroupSearch>,
     /// Whether the connected node has reported that the group knows batches.
     sends_batches: bool,
-    /// The versions that the connected node can read.
-    node_versions: Versions,
     moves: Vec<Move>,
     effects: Vec<ClientEffect<Caller>>,
 }
@@ -89,7 +88,6 @@ impl ConnectionTask {
             waiting: VecDeque::new(),
             search: None,
             sends_batches: false,
-            node_versions: Versions::FLOOR,
             moves: Vec::new(),
             effects: Vec::new(),
         }
@@ -195,7 +193,9 @@ impl ConnectionTask {
         self.config.key_lifetime = host.key_lifetime;
         self.errors.clear();
         self.sends_batches = false;
-        self.node_versions = Versions::FLOOR;
+        self.client.set_ordered_by(OrderedBy::Nothing);
+        // These were encoded for the former node, which may run another release.
+        self.waiting.clear();
         if let Some((found, _)) = self.search.take() {
             found.send(Ok(())).ok();
         }
@@ -245,7 +245,8 @@ impl ConnectionTask {
                     self.gate.sync_time_ms = take_u32(&mut item.bytes)?;
                     // The item of release 0.1.4 ends here.
                     let known = take_u32(&mut item.bytes);
-                    self.node_versions = known.map_or(Versions::FLOOR, Versions::of_framework);
+                    let known = known.map_or(Versions::FLOOR, Versions::of_framework);
+                    self.client.set_ordered_by(OrderedBy::best(known.orders_commands()));
                 }
                 Kind::Message
                 | Kind::Request
@@ -314,7 +315,7 @@ impl ConnectionTask {
     }
 
     fn write(&mut self) {
-        let Self { connection, waiting, config, node_versions, .. } = self;
+        let Self { connection, waiting, config, .. } = self;
         let Some(framed) = connection.writable() else { return };
         // Such a request may wait long. The node would count the rest of its frame for that time.
         if let Some(request) = self.node_calls.next_request(self.client.leader().is_some()) {
@@ -328,10 +329,7 @@ impl ConnectionTask {
             let mut room = BATCH_BYTES;
             for place in 0..REQUESTS_MAX {
                 let fits = |next: &mut Attempted| place == 0 || next.request.size() <= room;
-                let Some(mut next) = waiting.pop_front_if(fits) else { break };
-                if !node_versions.orders_commands() {
-                    next.request = next.request.unordered();
-                }
+                let Some(next) = waiting.pop_front_if(fits) else { break };
                 room = room.saturating_sub(next.request.size());
                 put_item(body, config.group, Kind::Request, &next);
             }

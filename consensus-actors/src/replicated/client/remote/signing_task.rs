@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
     NodeId,
-    client::{Attempted, Client, ClientEffect, ClusterInfo, Request, Response},
+    client::{Attempted, Client, ClientEffect, ClusterInfo, OrderedBy, Request, Response},
     codec::Encode,
     pbft::{Keyring, RemoteClient},
     sorted::{self, SortedMap, SortedSet},
@@ -84,6 +84,8 @@ impl SigningTask {
             responses: Vec::new(),
             effects: Vec::new(),
         };
+        // No single replica can be trusted to say that all of them can read predecessors.
+        task.client.set_ordered_by(OrderedBy::Host);
         for address in seeds {
             task.start_link(address);
         }
@@ -233,8 +235,7 @@ impl SigningTask {
         for effect in self.effects.drain(..) {
             match effect {
                 ClientEffect::Request { attempt, request, .. } => {
-                    // No single replica can be trusted to say which version the group has.
-                    signing.push(Attempted { attempt, request: request.unordered() })
+                    signing.push(Attempted { attempt, request })
                 }
                 ClientEffect::Finish { mut caller, result, .. } => {
                     self.gate.finish(now, &mut caller, ending_of(&result));
