@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     callers::{account, transfer, write},
+    careless::program::{Change, PURSES},
     model::{Effect, Statements},
     name_calls::{self, RECOVERY},
     on_disk::files_of_rows,
@@ -318,6 +319,10 @@ pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), S
     // `check_desks` has accepted these branches.
     let has_branches_in_doubt = !lock(&service.outside).desks.prepared().is_empty();
     let is_restored = host.shared().identity.seed_id.restored_at().is_some();
+    // That release writes to its new field too early, which `doctor` must report for an hour.
+    let writes_early = service.plan.next_release == Some(Change::EarlyField);
+    let early_write =
+        format!("{PURSES} has discarded what commands wrote to the new field `points`");
     let is_true = |problem: &str| {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
             // `Service::configure` gives every third node another value.
@@ -328,6 +333,7 @@ pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), S
                 .liar
                 .is_some_and(|liar| problem.contains(&format!("n{liar} signed two")))
             || is_restored && problem.contains("the cluster has no backup")
+            || writes_early && problem.starts_with(&early_write)
             || lacks_zone && problem.contains("the loss of one zone")
             || lacks_room_for_repairs(host) && problem.contains("lack replicas")
             || has_branches_in_doubt && problem.contains("has branches in doubt")

@@ -6,7 +6,7 @@ use consensus_actors::{KeyedState, Result, Storage, prelude::*};
 
 use super::super::{plan::Plan, program::Release};
 
-pub(super) const PURSES: &str = "purses";
+pub(in super::super) const PURSES: &str = "purses";
 
 /// What the next release changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
