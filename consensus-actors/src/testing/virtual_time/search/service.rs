@@ -99,6 +99,9 @@ pub(super) struct Service {
     next_id: Cell<u64>,
     /// Whether a machine with data was lost, and has not been replaced yet.
     pub(super) lacks_disk: Cell<bool>,
+    /// Whether nodes may start with another build after a crash. A group stops if all of its
+    /// replicas do that.
+    pub(super) is_update_disorderly: Cell<bool>,
     /// The release of the node that was started last. A new cluster hosts the same groups.
     latest_release: Cell<Release>,
     /// The nodes that are meant to run.
@@ -135,6 +138,7 @@ impl Service {
             owners: RefCell::default(),
             generation: 0,
             lacks_disk: Cell::new(false),
+            is_update_disorderly: Cell::new(false),
             latest_release: Cell::new(release),
             setups: RefCell::default(),
             hosts: RefCell::default(),
@@ -164,6 +168,7 @@ impl Service {
             owners: RefCell::default(),
             generation: self.generation + 1,
             lacks_disk: Cell::new(false),
+            is_update_disorderly: Cell::new(false),
             latest_release: Cell::new(release),
             setups: RefCell::default(),
             hosts: RefCell::default(),

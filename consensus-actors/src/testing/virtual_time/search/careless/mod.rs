@@ -51,13 +51,14 @@ pub(super) async fn play(service: &Rc<Service>, change: Change, random: &mut Ran
     let storm = has_faults.then(|| spawn(async move { storm.rage(STORM).await }));
 
     let stop = random.pick(&[Stop::Gracefully, Stop::Gracefully, Stop::ByCrash, Stop::AllByCrash]);
+    let is_orderly = stop == Stop::Gracefully && !has_faults;
+    service.is_update_disorderly.set(!is_orderly);
     let is_deployed = deploy(service, change, stop, random).await;
     if let Some(storm) = storm {
         storm.await.expect("the storm ends");
         end_all_faults(service);
         service.level_clocks();
     }
-    let is_orderly = stop == Stop::Gracefully && !has_faults;
     if is_orderly && change == Change::Harmless {
         assert!(is_deployed, "a harmless release is refused");
         assert_eq!(payers.failed_calls.get(), 0, "calls fail during a harmless update");
@@ -73,6 +74,7 @@ pub(super) async fn play(service: &Rc<Service>, change: Change, random: &mut Ran
         assert!(run_everywhere(service, wanted).await, "the nodes' advice does not help");
     }
     payers.finish(service).await;
+    service.is_update_disorderly.set(false);
     service.machines.count("careless release deployed");
 }
 
