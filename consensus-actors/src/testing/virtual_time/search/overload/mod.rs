@@ -18,6 +18,9 @@ use crate::{
     testing::virtual_time::{faults::Cluster, random::Random},
 };
 
+/// What a node lets each group start before it has learned its limit.
+const FIRST_WINDOW_BYTES: u64 = 16 << 10;
+
 /// What limits the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bottlenecks {
@@ -54,6 +57,17 @@ pub(super) fn slow_down(service: &Service) {
     }
 }
 
+/// Speeds up the links that cannot carry the first windows of all groups and nodes in a second.
+/// On those, `docs/overload.md` promises no times after a sudden overload.
+fn make_room_for_first_windows(service: &Service) {
+    let plan = &service.plan;
+    let bottlenecks = plan.bottlenecks.expect("the plan is one of overload");
+    let rate = bottlenecks.link_rate.max(plan.groups * plan.nodes * FIRST_WINDOW_BYTES);
+    for node in service.nodes() {
+        service.machines.network.set_rate(node, Some(rate));
+    }
+}
+
 /// Returns the load that `NODE_LOAD` names. The run then checks only the rates of that load.
 fn chosen_load() -> Option<Load> {
     let name = env::var("NODE_LOAD").ok()?;
@@ -71,6 +85,9 @@ pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     fairness::check_reads(service).await;
     fairness::check_payout(service).await;
     fairness::check_repeats(service).await;
+    // Once a database has hung for a second, each node starts four windows of its transactions.
+    make_room_for_first_windows(service);
     hangs::check(service).await;
+    slow_down(service);
     fairness::check_abandoned(service).await;
 }
