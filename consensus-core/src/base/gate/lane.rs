@@ -250,6 +250,10 @@ impl<T> Lane<T> {
         let time_needed = if self.is_shedding(now) {
             // Younger calls are plenty, so no place is risked on one that might just succeed.
             (self.window.usual_latency() * 4 / 3).max(waiter.demand.timeout / 2)
+        } else if self.window.has_room_for(self.waiting_cost) {
+            // The last calls of a burst take no other call's place, and the queues that have
+            // slowed the earlier ones are draining.
+            self.window.expected_latency() / 2
         } else {
             self.window.expected_latency() * 4 / 3
         };

@@ -394,6 +394,37 @@ fn burst_of_slow_calls_is_not_refused() {
     assert_eq!(served(&seconds), 500, "{seconds:?}");
 }
 
+/// Lets a last call with this timeout wait behind a burst of patient ones, which each take a second.
+/// Returns when it starts, or `None` if it is refused.
+fn start_behind_burst(timeout_ms: u64) -> Option<u64> {
+    let mut gate = Gate::default();
+    let patient = Demand { timeout: Duration::from_secs(60), ..DEMAND };
+    for _ in 0..1_000 {
+        gate.enqueue(Time::ZERO, patient, "earlier").expect("a burst may wait");
+    }
+    let last = Demand { timeout: Duration::from_millis(timeout_ms), ..DEMAND };
+    gate.enqueue(Time::ZERO, last, "last").expect("a burst may wait");
+    let mut now = 0;
+    loop {
+        for turn in gate.poll(at(now)) {
+            match turn {
+                Turn::Start("last", ..) => return Some(now),
+                Turn::Start(_, permit, _) => gate.finish(at(now + 1_000), permit, Ending::Served),
+                Turn::Refuse(_) => return None,
+            }
+        }
+        now += 1_000;
+    }
+}
+
+// Goal: the last call of a burst needs no spare time, because no other call wants its place.
+#[test]
+fn last_call_of_a_burst_starts_if_it_can_end() {
+    let start = start_behind_burst(60_000).expect("the call is patient");
+    assert_eq!(start_behind_burst(start + 1_100), Some(start));
+    assert_eq!(start_behind_burst(start + 400), None, "a hopeless call starts");
+}
+
 // Goal: a host that ticks only while calls run empties its queue, even if slow calls become quick.
 #[test]
 fn calls_wait_only_while_others_run() {

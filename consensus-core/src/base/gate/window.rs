@@ -142,6 +142,11 @@ impl Window {
         self.load < self.size && self.calls < CALLS_MAX
     }
 
+    /// Returns whether calls with this sum of costs could all start now.
+    pub(super) fn has_room_for(&self, cost: u64) -> bool {
+        self.load + cost <= self.size
+    }
+
     pub(super) fn usual_latency(&self) -> Duration {
         Duration::from_micros(self.usual_latency)
     }
