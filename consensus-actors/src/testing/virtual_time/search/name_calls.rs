@@ -226,6 +226,10 @@ impl NameCaller {
             Code::Behind | Code::TooStale | Code::NoLeases => true,
             // The node may be about to join or to leave.
             Code::NoPart => !self.service.plan.is_lean,
+            // No replica runs the commands of another build again.
+            Code::GroupStopped => {
+                self.service.is_update_disorderly.get() && error.message().contains("another build")
+            }
             _ => false,
         };
         assert!(is_expected, "a call to the names fails: {error}");
