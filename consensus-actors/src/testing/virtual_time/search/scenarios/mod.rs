@@ -6,6 +6,7 @@
 mod aftermath;
 mod branches;
 mod clocks;
+mod command_order;
 mod directories;
 mod exports;
 mod forced_decisions;
