@@ -28,7 +28,10 @@ use crate::{
     base::sync::lock,
     config::protocols::Protocol,
     testing::virtual_time::{
-        faults::Cluster, machines::client_machine, network::address, platform::spawn,
+        faults::{Cluster, Fault},
+        machines::client_machine,
+        network::address,
+        platform::spawn,
         random::Random,
     },
     transactions::Transaction,
@@ -145,6 +148,10 @@ impl Callers {
         if plan.work.contains(&Work::Payment) {
             tasks.push(spawn(new_caller().fill_outboxes()));
         }
+        // Only a lost frame lets a command overtake another, and few calls meet one.
+        if !plan.work.is_empty() && plan.faults.contains(&Fault::BadNetwork) {
+            tasks.push(spawn(new_caller().send_bursts()));
+        }
         // In a lean cluster, the names and the trips are all the work there is.
         let caller_count = if plan.is_lean { CALLERS } else { 1 };
         let client_count = if plan.is_lean { 2 } else { u64::from(has_client) };
@@ -210,6 +217,20 @@ impl Caller {
                     None => self.service.machines.count("call whose caller died"),
                 }
             }
+        }
+    }
+
+    async fn send_bursts(mut self) {
+        while !self.must_stop.get() {
+            sleep(Duration::from_millis(self.random.between(1, 200))).await;
+            let Some(host) = self.host_with_all_families() else { continue };
+            let service = Rc::clone(&self.service);
+            let mut random = self.random.fork();
+            let key = random.pick(&service.keys());
+            let families = host.handles.families;
+            let burst =
+                async move { bursts::to_accounts(&service, &families, key, &mut random).await };
+            host.process.run(burst).await;
         }
     }
 

@@ -110,7 +110,9 @@ fn can_show_mutant(mutant: Mutant, plan: &Plan) -> bool {
         Mutant::FailedReadAnswered => plan.storage_memory.is_some_and(|bytes| bytes < 10_000),
         Mutant::ReplyAppliedAgain => plan.work.contains(&Work::Payment),
         Mutant::OtherBuildReplays => plan.next_release == Some(Change::Fee),
-        Mutant::PredecessorsIgnored => !plan.begins_outdated,
+        Mutant::PredecessorsIgnored => {
+            !plan.begins_outdated && plan.faults.contains(&Fault::BadNetwork)
+        }
         Mutant::UpdateNotCompared => plan.has_meters,
         Mutant::LookupIgnoresLocks => has_scans && plan.work.contains(&Work::Transfer),
         Mutant::LookupIgnoresSpan => has_scans && plan.sharding != Sharding::Fixed,

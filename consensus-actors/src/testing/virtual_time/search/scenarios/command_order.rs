@@ -1,18 +1,63 @@
-//! The order of the commands to a key that moves.
+//! The order of the commands to one key, while frames are lost and while the key moves.
 
 use std::{rc::Rc, time::Duration};
 
+use consensus_core::replica::Mutant;
 use tokio::time::sleep;
 
 use super::run;
 use crate::{
-    base::runtime::join_all,
-    config::sharding::Sharding,
-    testing::virtual_time::search::{
-        callers::account, observer::await_hand_over, operator::split_at, plan::Plan,
-        rest::eventually,
+    base::{known_bugs::KnownBug, runtime::join_all},
+    config::{protocols::Protocol, sharding::Sharding},
+    testing::virtual_time::{
+        machines::client_machine,
+        network::Odds,
+        search::{
+            bursts,
+            callers::{account, connect},
+            observer::await_hand_over,
+            operator::split_at,
+            plan::Plan,
+            rest::eventually,
+        },
     },
 };
+
+/// Sends bursts from each node in turn, and from an external client, while a tenth of all frames is
+/// lost.
+fn send_bursts_on_lossy_links(protocol: Protocol) {
+    run(Plan { protocol, ..Plan::calm(3) }, async |service, mut random| {
+        let key = service.keys().swap_remove(0);
+        service.machines.add(client_machine(service.generation));
+        let remote = [connect(&service).await.expect("the cluster serves")];
+        service.machines.network.set_odds(Odds { loss: 100, delay: 0, delay_max: 0 });
+        for _ in 0..8 {
+            for host in service.hosts() {
+                let service = Rc::clone(&service);
+                let mut random = random.fork();
+                let families = host.handles.families.clone();
+                let burst =
+                    async move { bursts::to_accounts(&service, &families, key, &mut random).await };
+                host.process.run(burst).await;
+            }
+            bursts::to_accounts(&service, &remote, key, &mut random).await.ok();
+        }
+    });
+}
+
+// Goal: no command overtakes one that is lost, with a leader and without one.
+#[test]
+fn lost_commands_are_not_overtaken() {
+    send_bursts_on_lossy_links(Protocol::Raft);
+    send_bursts_on_lossy_links(Protocol::EPaxos);
+}
+
+#[test]
+#[should_panic(expected = "has overtaken operation")]
+fn lost_commands_would_be_overtaken_without_predecessors() {
+    KnownBug::put_back(Some(KnownBug::OfCore(Mutant::PredecessorsIgnored)));
+    send_bursts_on_lossy_links(Protocol::Raft);
+}
 
 // Goal: many commands that are in flight while their key moves all succeed, soon and in order.
 // Method: they begin with the hand-over, one in each millisecond, and do not share entries.
