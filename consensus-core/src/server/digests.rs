@@ -4,6 +4,7 @@
 //! the time in the log. An idle group uses its last entry.
 //! They also compare at the entry that ends an update of the program. Each has begun at another
 //! point of the log to use the new release, with its `upcast` and its nested fields.
+//! While results await the leader's receipt, the comparison moves to the entry with that receipt.
 //!
 //! A replica stops serving if a majority has another state. Without a majority the leader's state
 //! counts, because callers have its replies.
@@ -31,6 +32,8 @@ pub(super) struct Digests {
     computing_count: usize,
     /// The index of the entry that has ended an update of the program.
     update_index: Option<Index>,
+    /// The index at which a digest became due that still waits for a receipt.
+    postponed_at: Option<Index>,
     /// The applied index when the timer last fired.
     seen: Index,
     /// The last index at which replicas have differed.
@@ -51,6 +54,7 @@ impl Digests {
             reports: Reports::default(),
             computing_count: 0,
             update_index: None,
+            postponed_at: None,
             seen: Index::ZERO,
             differed_at: Index::ZERO,
             equal_at: Index::ZERO,
@@ -215,12 +219,28 @@ impl<C, R> Server<C, R> {
 
     pub(super) fn compute_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let applied = self.replica.applied();
+        // The receipt will stop the replicas of a build with other results. Before that, they
+        // could be a majority against the leader, whose results count.
+        if self.replica.is_unconfirmed() {
+            self.digests.postponed_at.get_or_insert(applied);
+            return;
+        }
         if self.has_state()
             && (!self.is_stopped() || (self.digests.is_provisional && self.follows_log()))
             && self.digests.begin(applied, &now.node.membership())
         {
             out.push(Effect::ComputeDigest);
         }
+    }
+
+    /// Computes the digest that has waited for the receipt in the last entry, if there is one.
+    pub(super) fn compute_postponed_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        let Some(postponed_at) = self.digests.postponed_at.take() else { return };
+        let has_update_ended = self.digests.update_index.is_some_and(|end| end >= postponed_at);
+        if has_update_ended {
+            self.digests.update_index = Some(self.replica.applied());
+        }
+        self.compute_digest(now, out);
     }
 
     pub(super) fn on_digest_computed(

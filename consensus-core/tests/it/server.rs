@@ -1,6 +1,6 @@
 //! Tests of the server. It leads a group of three, and the tests play its protocol and its peers.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -9,7 +9,7 @@ use consensus_core::{
     codec::Encode,
     divergence::{Report, StateDigest},
     internal::{Inspection, RepairStep},
-    replica::{Body, ClockReading, GroupCommand, Replica, Versions},
+    replica::{Body, ClockReading, GroupCommand, Replica, RequestId, SessionId, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::{Change, Look, Store},
     snapshot::SnapshotId,
@@ -61,6 +61,8 @@ struct Leader {
     /// The index at which reads are confirmed.
     read_index: Index,
     is_behind: bool,
+    /// The indexes at which the server has asked for a digest.
+    digested_at: Vec<Index>,
 }
 
 fn entry(key: &str, command: Vec<u8>) -> Bytes {
@@ -93,6 +95,7 @@ impl Leader {
     fn new() -> Self {
         let mut config = Config::new(id(1), GroupId(1), Duration::from_secs(1));
         config.keys_max = 3;
+        config.digest_every = Duration::from_secs(300);
         let replica = Box::new(bug::replica(Replica::<Store>::new(GroupId(1))));
         let server = Server::new(config, replica, &mut Vec::new());
         let mut leader = Self {
@@ -100,6 +103,7 @@ impl Leader {
             view: View { is_paused: false, peer: None },
             read_index: Index(2),
             is_behind: false,
+            digested_at: Vec::new(),
         };
         let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
         leader.step(apply(1, vec![Some(entry("raise", raise.encoded())), Some(put("a"))]));
@@ -133,6 +137,7 @@ impl Leader {
                     }))
                 }
                 Effect::Protocol(ProtocolInput::Behind(is_behind)) => self.is_behind = is_behind,
+                Effect::ComputeDigest => self.digested_at.push(self.server.replica().applied()),
                 Effect::Respond((), response) => answers.push(
                     response.result.map(|answer| rmp_serde::from_slice(&answer.reply).unwrap()),
                 ),
@@ -282,6 +287,33 @@ fn diverged_replica_follows_in_silence() {
     assert!(leader.server.end_divergence(Index(3), &mut Vec::new()));
     leader.step(Input::PeerDigest(id(3), report(2, 2)));
     assert_eq!(leader.get(), value("b"));
+}
+
+/// Returns a claim after which results need receipts. It may confirm so many entries.
+fn claim_with_receipts(confirmed_entries: Option<u64>) -> Option<Bytes> {
+    // Only the server makes claims, so this one is decoded from the values of its fields.
+    let receipt = confirmed_entries.map(|entries| (entries, 0, 0, ()));
+    let authority = BTreeMap::from([("Receipts", [1])]);
+    let fields = rmp_serde::to_vec(&((), receipt, authority, (), ())).unwrap();
+    let command = GroupCommand::Claim(rmp_serde::from_slice(&fields).unwrap()).encoded().into();
+    let (session, request) = (SessionId(0), RequestId(0));
+    Some(kv::envelope(NOON, Body::InSession { session, request, low: request, command }))
+}
+
+// Goal: replicas compare no results that still await their receipt. A majority with a careless
+// release would otherwise mark the leader as diverged, whose results count.
+#[test]
+fn digest_waits_for_the_receipt() {
+    let mut leader = Leader::new();
+    leader.step(apply(3, vec![claim_with_receipts(None)]));
+    leader.step(apply(4, vec![Some(put("b"))]));
+    assert!(leader.server.replica().is_unconfirmed());
+    leader.step(Input::DigestTimer);
+    leader.step(Input::DigestTimer);
+    assert_eq!(leader.digested_at, []);
+
+    leader.step(apply(5, vec![claim_with_receipts(Some(1))]));
+    assert_eq!(leader.digested_at, [Index(5)]);
 }
 
 fn piece(after: u64, bytes: Bytes, is_last: bool) -> Option<Bytes> {

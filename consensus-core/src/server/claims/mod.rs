@@ -306,6 +306,7 @@ impl<C, R> Server<C, R> {
             self.answer(now, ticket, answer, out);
         }
         out.push(Effect::Note(Event::Confirmed));
+        self.compute_postponed_digest(now, out);
     }
 
     /// Gives up a claim, and refuses the entries that wait for it.
