@@ -11,7 +11,7 @@ use super::{
     plan::Plan,
     program::{FAMILIES, Page},
     rest::{await_end_of_work, await_service, eventually, within},
-    service::{Host, Service, node_id},
+    service::{Host, Service, Setup, node_id},
     sessions::keep_token,
 };
 use crate::{
@@ -169,7 +169,12 @@ pub(super) async fn check_journal_without_family(service: &Rc<Service>, random: 
     let [victim, other, ..] = hosts.as_slice() else { return };
     let node = victim.id;
     tracing::info!(target: "operator", "restarts node {node} without a family");
-    service.reconfigure(node, |setup| setup.release.lacks_family = true).await;
+    // Some groups of the people cannot move, so the node would rightly keep their records.
+    let drop_family = |setup: &mut Setup| {
+        setup.release.lacks_family = true;
+        setup.release.keeps_people = true;
+    };
+    service.reconfigure(node, drop_family).await;
     sleep(service.plan.dead_after * 2).await;
     if !regions_on(other, node, dropped).is_empty() {
         // No other node has room for them, or is in the right zone.

@@ -356,6 +356,8 @@ pub(super) struct Release {
     pub(super) has_later_group: bool,
     /// Whether the program does not host the second family.
     pub(super) lacks_family: bool,
+    /// Whether it hosts the people even then. Otherwise it lacks their families too.
+    pub(super) keeps_people: bool,
     /// Whether the program does not register the type of trips.
     pub(super) lacks_trips: bool,
     /// Whether this is a later release, whose accounts have another form.
@@ -415,7 +417,7 @@ pub(super) async fn host(
         let suppliers = lock(&outside).suppliers.clone();
         handles.market = Some(market::host(node, suppliers).await?);
     }
-    if plan.has_people && !release.lacks_family {
+    if plan.has_people && (release.keeps_people || !release.lacks_family) {
         handles.people = Some(People::host(node, release).await?);
     }
     if plan.has_name_list {

@@ -119,6 +119,7 @@ impl Service {
             has_epaxos_group: false,
             has_later_group: false,
             lacks_family: false,
+            keeps_people: false,
             lacks_trips: false,
             converts_states: false,
             converts_meters: false,
