@@ -46,7 +46,10 @@ pub(super) async fn to_accounts(
             random.chance(200) && service.model.borrow_mut().take_idempotency_key(key, limit);
         let account = account(service, families, key);
         let command = move |id: u64| {
-            let call = if may_batch { account.touch(id) } else { account.note(id) };
+            // Only commands with the same deadline share a batch.
+            let own_deadline = Duration::from_secs(5) + Duration::from_micros(id);
+            let call = account.touch(id);
+            let call = if may_batch { call } else { call.deadline(own_deadline) };
             if is_keyed { call.key(id.to_string()) } else { call }
         };
         commands.push(async move {

@@ -60,7 +60,7 @@ fn lost_commands_would_be_overtaken_without_predecessors() {
 }
 
 // Goal: many commands that are in flight while their key moves all succeed, soon and in order.
-// Method: they begin with the hand-over, one in each millisecond, and do not share entries.
+// Method: they begin with the hand-over, one in each millisecond.
 #[test]
 fn commands_follow_their_key_in_order() {
     run(Plan { sharding: Sharding::Range, ..Plan::calm(3) }, async |service, _| {
