@@ -118,7 +118,9 @@ class Backup(Case):
                 self.assertIn("add --keys", cli("recover", left.data, "--drop-unusable", code=1))
                 cli("recover", left.data, *keys)
             self.assertIn("not confirmed", cli(*recover, input="prod\n", code=1))
-            self.assertRegex(cli(*recover, input="test\n"), r"hits +n1 .* ago +used")
+            # Under Multi-Paxos, a node that starts late has a gap in its log, and the copies complete each other.
+            used = "n[13]" if settings.get("protocol") == "multi_paxos" else "n1"
+            self.assertRegex(cli(*recover, input="test\n"), rf"hits +{used} .* ago +used")
             self.assertTrue(kept == files(left.data))
             nodes = found(seed)
             self.assertEqual([node.query("get", "hits") for node in nodes], [value] * count)
