@@ -117,6 +117,18 @@ class Memory(Case):
         node.cli("backup", "save", "backup")
         self.assertEqual(node.query("count", "shelf"), 3000)
 
+    def test_spare_copy_does_not_grow_without_room(self):
+        (node,) = start(self.cluster(1, program="large"))
+        limit = idle_data_bytes(node) + (240 << 20)
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+        # The state is still small, but slow enough to copy that it gets a spare.
+        node.call("fill", "shelf", count=200, **{"from": 0})
+        node.call("put", "shelf", at=0, text="")
+        for first in range(0, 60_000, 20_000):
+            node.call("fill", "shelf", count=20_000, **{"from": first})
+        self.assertEqual(node.query("count", "shelf"), 60_000)
+        self.assertLess(memory(node, "VmHWM") - memory(node, "RssFile"), 80 << 20)
+
     def test_state_is_not_copied_without_room(self):
         nodes = start(self.cluster(program="large", digest_every="1s"))
         items = 60_000
@@ -127,7 +139,10 @@ class Memory(Case):
             resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit - (60 << 20), limit))
         for first in range(0, items, 20_000):
             nodes[0].call("fill", "shelf", count=20_000, **{"from": first})
+        filled = max(node.status("shelf")["applied"] for node in nodes)
         for node, limit in limits.items():
+            # The leader may answer a follower's query, so only the index shows that the follower has the state.
+            eventually(lambda node=node: node.status("shelf")["applied"] >= filled)
             self.assertEqual(node.query("count", "shelf"), items)
             resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
         leader = nodes[nodes[0].status("shelf")["leader"] - 1]

@@ -78,6 +78,12 @@ impl Memory {
         self.free < self.used / 4
     }
 
+    /// Returns the figures after as much growth again as there has been since `earlier`.
+    pub(crate) fn after_growth_like_since(self, earlier: Self) -> Self {
+        let growth = self.used.saturating_sub(earlier.used);
+        Self { used: self.used + growth, free: self.free.saturating_sub(growth) }
+    }
+
     /// Returns the length of the longest encoding of a state that may be decoded at once.
     pub(crate) fn encoded_bytes_max(self) -> u64 {
         if self.has_room_for_copy() {

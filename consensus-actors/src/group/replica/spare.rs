@@ -61,6 +61,7 @@ pub(crate) struct SpareCopies {
     workers: Workers,
     /// The place for a state that has no room in memory; `None` if memory is not limited.
     scratch: Option<DiskPath>,
+    is_single_state: bool,
     copies: Option<Arc<Copies>>,
     file: Option<FileCursor>,
     /// The steps that the worker has not got, or all that follow the file.
@@ -104,6 +105,7 @@ impl SpareCopies {
             platform,
             workers,
             scratch,
+            is_single_state: false,
             copies: None,
             file: None,
             steps: Steps::default(),
@@ -135,6 +137,16 @@ impl SpareCopies {
         let Some(memory) = self.memory() else { return true };
         // The copies that exist are part of what is used.
         if self.copies.is_some() { !memory.is_scarce() } else { memory.has_room_for_copy() }
+    }
+
+    /// Returns whether the copies may run the recent steps. They will grow as the states have.
+    fn has_room_for_steps(&mut self) -> bool {
+        let earlier = self.memory.map(|(_, memory)| memory);
+        if self.is_single_state && self.first_step_at.elapsed() >= LONG_COMMAND {
+            self.memory = None;
+        }
+        let Some(memory) = self.memory() else { return true };
+        !memory.after_growth_like_since(earlier.unwrap_or(memory)).is_scarce()
     }
 
     /// Returns a copy of a state, if that takes long to make.
@@ -208,8 +220,9 @@ fn is_large_single_state(states: &dyn AnyState) -> bool {
 
 impl Spare for SpareCopies {
     fn add_if_large(&mut self, states: &dyn AnyState, key: &str) -> bool {
+        self.is_single_state = !states.is_family();
         // A single state is copied as a whole, so an outdated look at the memory could end the node.
-        if !states.is_family() {
+        if self.is_single_state {
             let previous = mem::replace(&mut self.asked_at, Instant::now());
             self.memory.take_if(|_| self.asked_at - previous >= LONG_COMMAND);
         }
@@ -222,7 +235,7 @@ impl Spare for SpareCopies {
             return false;
         }
         let Some(mut copy) = self.copy_if_slow(states, key) else { return false };
-        if !states.is_family() {
+        if self.is_single_state {
             // The state may have grown since the last look at the memory.
             self.memory = None;
             let is_tight = self.memory().is_some_and(|memory| !memory.has_room_for_copy());
@@ -257,13 +270,16 @@ impl Spare for SpareCopies {
         if !is_old && self.steps.bytes() < BATCH_BYTES_MAX {
             return true;
         }
+        if !self.has_room_for_steps() {
+            return false;
+        }
         match self.queue_steps() {
             // With a longer queue, a worker is under way already.
             Some((copies, 1)) => (self.workers)(Box::new(move || drop(copies.catch_up()))),
             Some((copies, BATCHES_MAX..)) => drop(copies.catch_up()),
             Some(_) | None => {}
         }
-        self.has_room()
+        true
     }
 
     fn restore(&mut self, states: &mut dyn AnyState, key: &str, command: &[u8]) {
