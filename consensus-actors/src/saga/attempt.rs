@@ -59,7 +59,7 @@ pub(super) fn launch(
     attempt: Attempt,
     thread: &Thread,
     coordinator: Addr<Coordinator>,
-    mut executor: broadcast::Receiver<()>,
+    executor: broadcast::Receiver<()>,
 ) {
     let Attempt { registered, input, cx, call } = attempt;
     let step = registered.graph().step(call.key.step);
@@ -69,19 +69,16 @@ pub(super) fn launch(
     let attempt = async move {
         let key = report.call.key;
         let work = with_reason(registered.definition.run(input, cx, output));
-        tokio::select! {
-            biased;
-            ended = run_attempt(Source::Step.scope(work), limit) => match ended {
-                Ok((outcome, reason)) => {
-                    let is_unknown = outcome == AttemptOutcome::Unknown;
-                    let reason = || reason.unwrap_or_else(|| "it returned no reason".to_owned());
-                    report.outcome = outcome;
-                    report.reason = is_unknown.then(reason);
-                }
-                Err(interruption) => report.reason = Some(interruption.to_string()),
-            },
-            // The sender is dropped when the executor is replaced.
-            _ = executor.recv() => {}
+        let running = run_attempt(Source::Step.scope(work), limit);
+        match unless_replaced(executor, running).await {
+            Some(Ok((outcome, reason))) => {
+                let is_unknown = outcome == AttemptOutcome::Unknown;
+                let reason = || reason.unwrap_or_else(|| "it returned no reason".to_owned());
+                report.outcome = outcome;
+                report.reason = is_unknown.then(reason);
+            }
+            Some(Err(interruption)) => report.reason = Some(interruption.to_string()),
+            None => {}
         }
         if let Some(reason) = &report.reason {
             let graph = registered.graph();
@@ -103,4 +100,31 @@ pub(super) fn launch(
     };
     // In a simulation, the time limit must run on the same clock as the step.
     thread.spawn(as_program("saga", attempt));
+}
+
+/// Runs `work` until the executor is replaced, which drops the sender of `executor`.
+async fn unless_replaced<T>(
+    mut executor: broadcast::Receiver<()>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        // The next executor may be undoing the step already, so the step must not get another turn.
+        biased;
+        _ = executor.recv() => None,
+        ended = work => Some(ended),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: an attempt that has waited for a busy arbiter does not begin after its executor is gone.
+    #[tokio::test]
+    async fn step_of_a_replaced_executor_does_not_begin() {
+        let (executor, watcher) = broadcast::channel(1);
+        assert_eq!(unless_replaced(executor.subscribe(), async { 7 }).await, Some(7));
+        drop(executor);
+        assert_eq!(unless_replaced(watcher, async { 7 }).await, None);
+    }
 }
