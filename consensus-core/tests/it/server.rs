@@ -8,8 +8,9 @@ use consensus_core::{
     client::{Attempt, Attempted, Failure, Request},
     codec::Encode,
     divergence::{Report, StateDigest},
-    internal::{Inspection, RepairStep},
-    replica::{Body, ClockReading, GroupCommand, Replica, RequestId, SessionId, Versions},
+    internal::{Entropy, Inspection, RepairStep},
+    releases::Release,
+    replica::{Body, ClockReading, GroupCommand, Program, Replica, RequestId, SessionId, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::{Change, Look, Store},
     snapshot::SnapshotId,
@@ -372,4 +373,39 @@ fn unreadable_repair_is_refused() {
         assert!(matches!(answers[..], [Err(Failure::Rejected(_))]), "{answers:?}");
         assert_eq!(leader.server.replica().applied(), Index(2));
     }
+}
+
+// Goal: the first commands of a group that is founded beside release 0.1.4 wait for its raise. Before
+// that, an idempotency key would count for all states of a family.
+#[test]
+fn new_group_with_older_peers_is_raised_before_its_first_command() {
+    let mut config = Config::new(id(1), GroupId(1), Duration::from_secs(1));
+    config.entropy = Some(Entropy([7; 32]));
+    let replica = Box::new(Replica::<Store>::new(GroupId(1)));
+    let mut server = Server::<(), ()>::new(config, replica, &mut Vec::new());
+    let view = View { is_paused: false, peer: None };
+    let older = Release::of::<Store>(Program::of::<Store>());
+    let older = Box::new(older.with_framework(Versions::FLOOR.framework));
+    let raise = GroupCommand::Raise { to: older.versions(), fields: Vec::new() };
+    let mut submits_put = |inputs: Vec<Input<(), ()>>| {
+        let mut effects = Vec::new();
+        for input in inputs.into_iter().chain([Input::Work { commands: usize::MAX }, Input::Flush])
+        {
+            server.step(Now { time: Time::ZERO, node: &view }, input, &mut effects);
+        }
+        effects.iter().any(|effect| match effect {
+            Effect::Protocol(ProtocolInput::Submit(all)) => {
+                all.iter().any(|submission| submission.command == put("a"))
+            }
+            _ => false,
+        })
+    };
+
+    assert!(!submits_put(vec![
+        Input::PeerRelease(id(2), older.clone()),
+        Input::PeerRelease(id(3), older.clone()),
+        Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(1)) }]),
+        Input::Request((), Attempted { attempt: Attempt(1), request: Request::Propose(put("a")) }),
+    ]));
+    assert!(submits_put(vec![apply(1, vec![Some(entry("raise", raise.encoded()))])]));
 }

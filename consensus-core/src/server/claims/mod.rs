@@ -120,7 +120,7 @@ impl<C, R> Server<C, R> {
     ///
     /// | the log | what goes to the protocol |
     /// | --- | --- |
-    /// | has no claims yet | all, but no commands if the raise to claims is near |
+    /// | has no claims yet | all, but no commands if a raise to the floor or to claims is near |
     /// | awaits receipts, and a round or a claim is in flight | nothing |
     /// | has unconfirmed results | their receipt, and the next round behind it |
     /// | has another authority than the wanted one | a claim, and entries other than commands |
@@ -133,7 +133,7 @@ impl<C, R> Server<C, R> {
         entries.append(&mut self.unsent.submissions);
         let is_in_flight = claim_in_flight.is_some() || round_in_flight.is_some();
         if !self.replica.versions().has_claims() {
-            let may_run = self.claims.entries.is_empty() || !self.awaits_first_claim(now);
+            let may_run = self.claims.entries.is_empty() || !self.awaits_first_raise(now);
             return self.pass_entries(now, may_run);
         }
         if is_in_flight && self.replica.awaits_receipts() {

@@ -222,21 +222,23 @@ impl<C, R> Server<C, R> {
             && !now.node.is_region()
     }
 
-    /// Returns whether the group is about to be raised to a version with claims. Commands wait for
-    /// that, or those of a new group would run under the rules of the first release.
-    pub(super) fn awaits_first_claim(&self, now: Now<'_>) -> bool {
+    /// Returns whether the group is about to be raised to the floor, or to a version with claims.
+    /// Commands wait for that, or those of a new group would run under the rules of the first release.
+    pub(super) fn awaits_first_raise(&self, now: Now<'_>) -> bool {
         let releases = self.releases();
         if !releases.own().versions().has_claims() || !self.may_propose_raise() {
             return false;
         }
         let members = now.node.possible_members();
-        if self.replica.versions() == Versions::FIRST && !now.node.is_region() {
-            let is_older =
-                |peer| releases.of(peer).is_some_and(|peer| !peer.versions().has_claims());
-            return !members_with_commands(&members).any(is_older);
+        let present = self.replica.versions();
+        let is_older = |peer| releases.of(peer).is_some_and(|peer| !peer.versions().has_claims());
+        let is_new = present == Versions::FIRST && !now.node.is_region();
+        if is_new && !members_with_commands(&members).any(is_older) {
+            return true;
         }
         let duty = releases.duty(&self.replica, (self.config.node, &members), |_| true);
-        matches!(duty, Some(Duty::Raise(GroupCommand::Raise { to, .. })) if to.has_claims())
+        let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
+        to.has_claims() || (to.reaches_floor() && !present.reaches_floor())
     }
 
     /// Asks for a snapshot in place of entries that this build must not run, or runs differently.
