@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{internal::Demand, replica::with_key_of, transaction::Call};
+use consensus_core::{internal::Demand, replica::key_hash, transaction::Call};
 use twox_hash::XxHash3_64;
 
 use super::{
@@ -180,7 +180,7 @@ fn slots_of(plan: &Plan) -> Vec<usize> {
         for call in branch.calls.iter().take(KEYS_MAX - slots.len()) {
             let (Call::Command(operation) | Call::Query(operation)) = call;
             // A state outside of a family counts as a single key.
-            let hash = with_key_of(operation, XxHash3_64::oneshot).unwrap_or_default();
+            let hash = key_hash(operation).unwrap_or_default();
             let slot = (hash ^ group.id.0) as usize % SLOTS;
             if !slots.contains(&slot) {
                 slots.push(slot);

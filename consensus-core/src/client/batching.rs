@@ -61,8 +61,8 @@ impl<W> Client<W> {
         if let Err(busy) = self.check_room() {
             return Err((busy, caller));
         }
-        let has_same_terms = self.batch.terms.deadline == terms.deadline
-            && self.batch.terms.is_from_sink == terms.is_from_sink;
+        let has_same_terms =
+            self.batch.terms.deadline == terms.deadline && self.batch.terms.sender == terms.sender;
         if !has_same_terms || self.batch.callers.len() == BATCH_COMMANDS_MAX {
             self.close_batch();
         }
@@ -124,8 +124,7 @@ impl<W> Client<W> {
         let earlier = mem::take(&mut call.earlier_callers);
         let batch = call.command();
         let deadline = call.deadline.expect("a batch has callers");
-        let terms =
-            Terms { created_at: call.created_at, deadline, is_from_sink: call.is_from_sink };
+        let terms = Terms { created_at: call.created_at, deadline, sender: call.sender };
         self.earlier_callers -= earlier.len();
         let mut callers = earlier.into_iter().chain(self.remove_call(id));
         let before = out.len();

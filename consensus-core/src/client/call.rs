@@ -40,6 +40,17 @@ pub enum Ask {
     Admin(Admin),
 }
 
+/// Who makes a call. Commands keep their order only among those of one sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    /// The user's program.
+    Caller,
+    /// The handler of a sink. A full outbox waits for its calls, so they must pass those of callers.
+    Sink,
+    /// The framework, which finishes work that callers may wait for. Its calls keep no order.
+    Framework,
+}
+
 /// The terms of a call. Commands share a batch only if they have the same deadline and sender.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
@@ -47,15 +58,14 @@ pub struct Terms {
     pub created_at: WallTime,
     /// When it ends at the latest.
     pub deadline: Time,
-    /// Whether the handler of a sink makes it. A full outbox waits for such calls, so they count as
-    /// those of another sender.
-    pub is_from_sink: bool,
+    /// Who makes it.
+    pub sender: Sender,
 }
 
 impl Terms {
-    /// Returns the terms of a call that no sink makes.
+    /// Returns the terms of a call of the user's program.
     pub fn new(created_at: WallTime, deadline: Time) -> Self {
-        Self { created_at, deadline, is_from_sink: false }
+        Self { created_at, deadline, sender: Sender::Caller }
     }
 }
 
@@ -74,8 +84,6 @@ pub(super) struct Call<W> {
     /// The encoded entry for the log, once it exists. It then contains the command, and `ask` does
     /// not.
     pub(super) envelope: Option<Bytes>,
-    /// Whether `envelope` names predecessors.
-    pub(super) has_predecessors: bool,
     pub(super) place: Place,
     /// Attempts that may have reached a log, or may still do so.
     pub(super) open: OpenAttempts,
@@ -88,8 +96,7 @@ pub(super) struct Call<W> {
     pub(super) proven_at: Option<Time>,
     /// Whether the last attempt was refused because a transaction has locked what the call uses.
     pub(super) is_locked: bool,
-    /// Whether the handler of a sink makes the call.
-    pub(super) is_from_sink: bool,
+    pub(super) sender: Sender,
     /// When to send the call again.
     pub(super) due: Option<Time>,
     /// Whether the call can be sent at once.
@@ -146,7 +153,7 @@ impl<W> Call<W> {
             ask: Some(ask),
             caller: Some(caller),
             deadline: Some(terms.deadline),
-            is_from_sink: terms.is_from_sink,
+            sender: terms.sender,
             ..Self::opening_session(terms.created_at)
         }
     }
@@ -161,7 +168,6 @@ impl<W> Call<W> {
             deadline: None,
             identity: None,
             envelope: None,
-            has_predecessors: false,
             place: Place::default(),
             open: OpenAttempts::default(),
             sent: 0,
@@ -169,7 +175,7 @@ impl<W> Call<W> {
             leader_only: false,
             proven_at: None,
             is_locked: false,
-            is_from_sink: false,
+            sender: Sender::Framework,
             due: None,
             is_ready: true,
         }
@@ -237,7 +243,6 @@ impl<W> Call<W> {
             Some(Ask::Command(command)) => BodyRef::InSession { numbered: numbered?, command },
             Some(Ask::Query { .. } | Ask::Admin(_)) => return None,
         };
-        self.has_predecessors = !predecessors.is_empty();
         let start = buffer.len();
         let envelope = EnvelopeRef { at: self.created_at, predecessors, body };
         buffer.reserve(envelope.size_hint());

@@ -31,7 +31,7 @@ pub use admin::Admin;
 use batching::OpenBatch;
 use bytes::Bytes;
 use call::Call;
-pub use call::{Ask, Terms};
+pub use call::{Ask, Sender, Terms};
 use call_table::CallTable;
 pub use effect::ClientEffect;
 pub use error::CallError;
@@ -226,7 +226,7 @@ impl<W> Client<W> {
 
     #[inline]
     pub(crate) fn is_from_sink(&self, id: CallId) -> bool {
-        self.calls.get(id).is_some_and(|call| call.is_from_sink)
+        self.calls.get(id).is_some_and(|call| call.sender == Sender::Sink)
     }
 
     /// Returns the leader to which calls are sent.

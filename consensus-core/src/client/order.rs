@@ -11,13 +11,9 @@
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
-use twox_hash::XxHash3_64;
 
-use super::{Ask, CallId, Client, call::Call};
-use crate::state::{
-    effects::EffectCommand,
-    replica::{Batch, GroupCommand, Predecessor, SessionId, with_key_of},
-};
+use super::{Ask, CallId, Client, Sender, call::Call};
+use crate::state::replica::{Batch, GroupCommand, Predecessor, SessionId, key_hash};
 
 /// What keeps the commands to one key in order once they are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,20 +89,14 @@ impl Lines {
     }
 }
 
-/// Returns the line of a command. Of the framework's requests, only deletions and the commands of
-/// singletons have one. The others must pass the commands that wait for them.
+/// Returns the line of a command. The framework's own requests have none, because they must pass
+/// the commands that wait for them.
 #[inline]
-fn line_of(command: &[u8], is_from_sink: bool) -> Option<Line> {
-    let is_of_caller = !GroupCommand::is_encoded_in(command)
-        || matches!(
-            EffectCommand::in_request(command),
-            Some(EffectCommand::Delete(_) | EffectCommand::Fenced { .. })
-        );
-    if !is_of_caller {
+fn line_of(command: &[u8], sender: Sender) -> Option<Line> {
+    if sender == Sender::Framework || !GroupCommand::is_of_caller(command) {
         return None;
     }
-    let key_hash = with_key_of(command, XxHash3_64::oneshot).unwrap_or_default();
-    Some(key_hash ^ u64::from(is_from_sink))
+    Some(key_hash(command).unwrap_or_default() ^ sender as u64)
 }
 
 /// A call cannot be sent before an earlier one is sent again, or has ended.
@@ -122,7 +112,7 @@ impl<W> Client<W> {
         *own_rank = rank.unwrap_or_else(|| Rank::of(id));
         let Some(Ask::Command(command) | Ask::Keyed { command, .. }) = &call.ask else { return };
         let mut join = |command: &[u8]| {
-            let Some(line) = line_of(command, call.is_from_sink) else { return };
+            let Some(line) = line_of(command, call.sender) else { return };
             // Without keys, all commands of a batch have the same line.
             let is_new =
                 lines.last() != Some(&line) && self.lines.0.insert((line, *own_rank), id).is_none();

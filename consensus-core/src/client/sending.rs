@@ -15,7 +15,7 @@ use crate::{
         time::{Time, WallTime},
     },
     contract::membership::voters::NodeId,
-    state::replica::{Predecessors, Rejection, SESSION_WINDOW},
+    state::replica::{Envelope, Predecessors, Rejection, SESSION_WINDOW},
 };
 
 /// The maximum size of a command that shares a buffer with others. One long call keeps the whole
@@ -152,7 +152,8 @@ impl<W> Client<W> {
         if let Some(session) = new_session {
             call.identity = Some((session, self.unanswered.push()));
         }
-        if new_session.is_some() || call.has_predecessors || !predecessors.is_empty() {
+        let had_predecessors = call.envelope.as_deref().is_some_and(Envelope::has_predecessors);
+        if new_session.is_some() || had_predecessors || !predecessors.is_empty() {
             call.take_out_of_envelope();
         }
         if call.envelope.is_some() {

@@ -8,6 +8,7 @@ use crate::{
     base::time::{Time, WallTime},
     client::{
         Admin, Answered, Ask, Attempt, Attempted, CallError, CallId, Failure, Response, RetryTimes,
+        Sender,
     },
     contract::{
         error::SubmitError,
@@ -227,7 +228,7 @@ pub enum ProtocolOutput {
 /// An input of a server. `C` is a caller on this node, and `R` the sender of a request.
 pub enum Input<C, R> {
     /// A caller on this node calls. With `may_batch`, its command may share an entry.
-    Call { ask: Ask, caller: C, deadline: Option<Duration>, may_batch: bool, is_from_sink: bool },
+    Call { ask: Ask, caller: C, deadline: Option<Duration>, may_batch: bool, sender: Sender },
     /// A peer or a remote client sends a request.
     Request(R, Attempted),
     /// A remote client sends a signed request, under PBFT.

@@ -206,8 +206,8 @@ impl<C, R> Server<C, R> {
     #[inline(always)]
     pub fn step(&mut self, now: Now<'_>, input: Input<C, R>, out: &mut Effects<C, R>) {
         match input {
-            Input::Call { ask, caller, deadline, may_batch, is_from_sink } => {
-                let terms = Terms { is_from_sink, ..self.terms_of(now, &ask, deadline, out) };
+            Input::Call { ask, caller, deadline, may_batch, sender } => {
+                let terms = Terms { sender, ..self.terms_of(now, &ask, deadline, out) };
                 self.on_call(now, ask, caller, terms, may_batch, out)
             }
             Input::Request(from, request) => self.on_request(now, from, request, out),

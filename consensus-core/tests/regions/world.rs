@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, Input, LogProtocol, Members, Membership, NodeId, Time, Token,
-    client::{Admin, Ask, Attempt, Attempted, CallError, Response},
+    client::{Admin, Ask, Attempt, Attempted, CallError, Response, Sender},
     internal::{Checks, check_map, check_round},
     msgpack::read_value,
     regions::{
@@ -287,7 +287,7 @@ impl<P: LogProtocol> World<P> {
         self.serve(
             node,
             group,
-            server::Input::Call { ask, caller, deadline: None, may_batch, is_from_sink: false },
+            server::Input::Call { ask, caller, deadline: None, may_batch, sender: Sender::Caller },
         );
     }
 

@@ -8,11 +8,10 @@ use std::{
 use consensus_core::{
     ReadLevel, Time,
     client::{Answered, Ask, CallError},
-    effects::{EffectCommand, EffectQuery},
+    effects::EffectQuery,
     internal::{Demand, Ending, Gate, Turn},
-    replica::{GroupCommand, with_key_of},
+    replica::{GroupCommand, key_hash},
 };
-use twox_hash::XxHash3_64;
 
 use super::{
     encoding::operation,
@@ -54,10 +53,20 @@ impl PendingCall {
     /// another gate as a whole, and the framework's other requests must not wait behind new work.
     #[inline]
     pub(crate) fn is_new_work(&self) -> bool {
-        if self.source == Source::Framework || matches!(self.ask, Ask::Admin(_)) {
+        if self.source == Source::Framework {
             return false;
         }
-        !GroupCommand::is_encoded_in(operation(&self.ask)) || wraps_new_work(&self.ask)
+        let is_of_caller = match &self.ask {
+            Ask::Command(command) | Ask::Keyed { command, .. } => {
+                GroupCommand::is_of_caller(command)
+            }
+            Ask::Query { query, .. } => {
+                !GroupCommand::is_encoded_in(query)
+                    || matches!(EffectQuery::in_request(query), Some(EffectQuery::WithCursor(_)))
+            }
+            Ask::Admin(_) => return false,
+        };
+        is_of_caller || KnownBug::EndsWaitBehindNewWork.is_back()
     }
 
     /// Returns whether a workflow may choose between two lanes for this call.
@@ -84,22 +93,8 @@ impl PendingCall {
 
     fn key_hash(&self) -> u32 {
         // A state outside of a family counts as a single key.
-        with_key_of(operation(&self.ask), XxHash3_64::oneshot).unwrap_or(1) as u32
+        key_hash(operation(&self.ask)).unwrap_or(1) as u32
     }
-}
-
-fn wraps_new_work(ask: &Ask) -> bool {
-    let is_wrapped = match ask {
-        Ask::Command(command) | Ask::Keyed { command, .. } => matches!(
-            EffectCommand::in_request(command),
-            Some(EffectCommand::Delete(_) | EffectCommand::Fenced { .. })
-        ),
-        Ask::Query { query, .. } => {
-            matches!(EffectQuery::in_request(query), Some(EffectQuery::WithCursor(_)))
-        }
-        Ask::Admin(_) => false,
-    };
-    is_wrapped || KnownBug::EndsWaitBehindNewWork.is_back()
 }
 
 impl CallGate {

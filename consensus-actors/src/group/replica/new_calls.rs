@@ -4,7 +4,7 @@ use std::{mem, time::Duration};
 
 use consensus_core::{
     Outcome, Time,
-    client::{Ask, CallError},
+    client::{Ask, CallError, Sender},
     operation_name,
     server::{Effect, Event, Input},
 };
@@ -85,12 +85,16 @@ impl ReplicaHost {
         } = call;
         // A backlog of runs admits the starts of some tenants, but only whole batches.
         let may_batch = may_batch && !parent.is_traced() && !self.replica().has_backlog_of_runs();
-        let is_from_sink = source == Source::Sink;
+        let sender = match source {
+            Source::Caller | Source::Step => Sender::Caller,
+            Source::Sink => Sender::Sink,
+            Source::Framework => Sender::Framework,
+        };
         let parent = parent.named_after(&ask);
         if let Some(disk) = &self.on_disk {
             disk.prefetch_for_call(&ask);
         }
-        self.step(now, Input::Call { ask, caller, deadline, may_batch, is_from_sink });
+        self.step(now, Input::Call { ask, caller, deadline, may_batch, sender });
         if may_batch {
             return;
         }

@@ -16,7 +16,9 @@ use crate::{
         msgpack::read_value,
         time::Time,
     },
-    client::{self, Answered, Ask, Attempt, Attempted, CallError, CallId, Request, Response},
+    client::{
+        self, Answered, Ask, Attempt, Attempted, CallError, CallId, Request, Response, Sender,
+    },
     contract::{
         error::SubmitError,
         log::{Decided, Index},
@@ -212,7 +214,7 @@ impl<P: LogProtocol> World<'_, P> {
             caller,
             deadline: Some(deadline),
             may_batch,
-            is_from_sink: false,
+            sender: Sender::Caller,
         });
     }
 

@@ -37,7 +37,8 @@ pub(super) struct Unsettled {
 }
 
 /// Returns the hash of the key that a command or a query of a family is for.
-pub(crate) fn key_hash(request: &[u8]) -> Option<u64> {
+#[inline]
+pub fn key_hash(request: &[u8]) -> Option<u64> {
     with_key_of(request, twox_hash::XxHash3_64::oneshot)
 }
 

@@ -152,6 +152,12 @@ impl Envelope {
         encoded.first().is_some_and(|tag| tag & (HAS_PREDECESSORS | KEYED_IN_SESSION) != 0)
     }
 
+    /// Returns whether an encoded envelope has predecessors.
+    #[inline]
+    pub(crate) fn has_predecessors(encoded: &[u8]) -> bool {
+        encoded.first().is_some_and(|tag| tag & HAS_PREDECESSORS != 0)
+    }
+
     /// Returns an encoded envelope without its predecessors, and a keyed command without its session.
     #[inline]
     pub fn unordered(encoded: Bytes) -> Bytes {

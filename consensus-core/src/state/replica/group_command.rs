@@ -189,6 +189,16 @@ impl GroupCommand {
         command.first() == Some(&MARK)
     }
 
+    /// Returns whether an encoded command is the user's, a deletion, or the command of a singleton.
+    #[inline]
+    pub fn is_of_caller(command: &[u8]) -> bool {
+        !Self::is_encoded_in(command)
+            || matches!(
+                EffectCommand::in_request(command),
+                Some(EffectCommand::Delete(_) | EffectCommand::Fenced { .. })
+            )
+    }
+
     /// Returns whether an encoded command is an entry of a transaction.
     #[inline]
     pub(crate) fn is_transaction(command: &[u8]) -> bool {

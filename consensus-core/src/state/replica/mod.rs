@@ -58,8 +58,9 @@ use std::{collections::BTreeSet, mem, time::Duration};
 
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies};
 use bytes::Bytes;
+pub use commuting::key_hash;
 pub use commuting::marked;
-pub(crate) use commuting::{commuting_key, is_marked, key_hash};
+pub(crate) use commuting::{commuting_key, is_marked};
 pub use disk::StoredStates;
 pub use envelope::{Body, Envelope, RequestId, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK, Numbered};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_core::{
     Decided, ForKey, GroupId, Index, Keyed, Members, Membership, NodeId, Time, WallTime,
-    client::{Ask, CallError},
+    client::{Ask, CallError, Sender},
     codec::Encode,
     effects::{EffectCommand, EffectQuery, Tables},
     internal::Checks,
@@ -178,7 +178,7 @@ impl Node {
             caller: (),
             deadline: None,
             may_batch: false,
-            is_from_sink: false,
+            sender: Sender::Caller,
         });
     }
 

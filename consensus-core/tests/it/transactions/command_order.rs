@@ -7,7 +7,7 @@ use consensus_core::{
     Decided, SubmitError, Time,
     client::{
         Answered, Ask, Attempt, CallError, Client, ClientEffect, Failure, OrderedBy, Request,
-        RetryTimes, Terms,
+        RetryTimes, Sender, Terms,
     },
     replica::{Envelope, SESSION_LIFETIME},
     transaction::Decision,
@@ -28,7 +28,7 @@ enum Form {
     Single,
     InBatch,
     WithKey,
-    FromSink,
+    From(Sender),
 }
 
 /// A client, the only replica of its group, and the link between them.
@@ -71,8 +71,8 @@ impl World {
         let started = match form {
             Form::InBatch => self.client.call_in_batch(command, caller, terms),
             Form::Single => self.client.call(Ask::Command(command), caller, terms).map(drop),
-            Form::FromSink => {
-                self.client.call_in_batch(command, caller, Terms { is_from_sink: true, ..terms })
+            Form::From(sender) => {
+                self.client.call_in_batch(command, caller, Terms { sender, ..terms })
             }
             Form::WithKey => {
                 let ask = Ask::Keyed { key: format!("call {caller}").into(), command };
@@ -196,21 +196,23 @@ fn locked_key_holds_back_only_its_own_commands() {
     world.assert_in_order("x");
 }
 
-// Goal: the call of a sink passes a command that a full outbox refuses. That command may be in a
-// log, so it is repeated until the outbox has room, which needs the sink's call.
+// Goal: the calls of sinks and of the framework pass a command that a full group refuses. That
+// command may be in a log, so it is repeated until there is room, which needs their calls.
 #[test]
-fn sink_does_not_wait_behind_other_callers() {
-    let mut world = World::new();
-    world.credit("x", Form::InBatch);
-    for error in [SubmitError::LeadershipLost, SubmitError::Busy { limit: 1 }] {
-        world.now = world.now + PAUSE;
-        world.flush();
-        let (attempt, _) = world.link.pop_front().unwrap();
-        world.answer(attempt, Err(Failure::Refused(error)));
+fn sinks_and_the_framework_do_not_wait_behind_callers() {
+    for sender in [Sender::Sink, Sender::Framework] {
+        let mut world = World::new();
+        world.credit("x", Form::InBatch);
+        for error in [SubmitError::LeadershipLost, SubmitError::Busy { limit: 1 }] {
+            world.now = world.now + PAUSE;
+            world.flush();
+            let (attempt, _) = world.link.pop_front().unwrap();
+            world.answer(attempt, Err(Failure::Refused(error)));
+        }
+        world.credit("x", Form::From(sender));
+        world.deliver_all();
+        assert_eq!(world.balances("x"), [None, Some(1)], "{sender:?}");
     }
-    world.credit("x", Form::FromSink);
-    world.deliver_all();
-    assert_eq!(world.balances("x"), [None, Some(1)]);
 }
 
 // Goal: a caller learns of the lock even if its command has only waited behind a locked one.
