@@ -103,8 +103,8 @@ impl MemberReleases {
         };
         let present = replica.versions();
         // A leader that has not heard from an absent member refuses a later version of the framework,
-        // and with it the whole request. Version 1 is the first that knows this command.
-        to.framework = present.framework.max(1);
+        // and with it the whole request.
+        to.framework = present.lowest_raised_framework();
         (to.program > present.program).then_some(GroupCommand::Raise { to, fields })
     }
 

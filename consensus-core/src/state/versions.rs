@@ -189,6 +189,16 @@ impl Versions {
         self.framework >= 8
     }
 
+    /// Returns whether the group has been raised at all.
+    pub fn is_raised(self) -> bool {
+        self.framework >= 1
+    }
+
+    /// Returns the lowest version of the framework to which a raise may lead from these versions.
+    pub(crate) fn lowest_raised_framework(self) -> u32 {
+        self.framework.max(1)
+    }
+
     /// Returns these versions, raised as far as a region needs.
     #[must_use]
     pub(crate) fn with_effects(self) -> Self {

@@ -267,7 +267,7 @@ impl HostedRegion {
             led.size = reported.size.clone();
             led.key_lifetime = reported.key_lifetime;
         }
-        let lacks_versions = led.versions.framework == 0;
+        let lacks_versions = !led.versions.is_raised();
         report.led.insert(self.id, led);
         lacks_versions || !self.group.log.status.has_caught_up()
     }
@@ -334,7 +334,7 @@ impl RegionState {
             Some(_) => None,
             None => self.reported_voters().find(|node| *node != here && reports.contains_key(node)),
         };
-        let with_versions = self.led.as_ref().filter(|led| led.versions.framework > 0);
+        let with_versions = self.led.as_ref().filter(|led| led.versions.is_raised());
         let rules = with_versions.map(|led| (led.versions, led.key_lifetime));
         Route { leader, reachable, rules }
     }

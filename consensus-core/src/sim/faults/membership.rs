@@ -93,7 +93,7 @@ impl<P: LogProtocol> World<'_, P> {
         };
         membership.is_joint()
             || membership.joining().any(|(node, _)| self.must_serve(node))
-                && (self.versions.framework > 0 || self.hosts.iter().all(can_save))
+                && (self.versions.is_raised() || self.hosts.iter().all(can_save))
     }
 
     /// Tells whether each half of a membership has a majority of reliable voters that store
