@@ -233,6 +233,11 @@ impl<C, R> Server<C, R> {
         }
     }
 
+    /// Forgets a digest that was due in the state that a snapshot replaces. No peer computes it later.
+    pub(super) fn forget_postponed_digest(&mut self) {
+        self.digests.postponed_at = None;
+    }
+
     /// Computes the digest that has waited for the receipt in the last entry, if there is one.
     pub(super) fn compute_postponed_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let Some(postponed_at) = self.digests.postponed_at.take() else { return };

@@ -88,6 +88,7 @@ impl<C, R> Server<C, R> {
     ) {
         self.abandon_claims(now, out);
         self.review_after_restore();
+        self.forget_postponed_digest();
         match restored {
             Ok(mut replica) => {
                 // Entries were held if an earlier attempt has failed, as on a full disk.

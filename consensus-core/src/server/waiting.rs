@@ -1,7 +1,8 @@
 //! The one queue in which entries wait at the leader until a pause is over.
 //!
 //! It is not first in, first out: each pause lets pass the entries that it needs in order to end.
-//! An entry that leaves this queue may wait again for a lock, which is a matter of `locks.rs`.
+//! An entry that leaves this queue may wait again: for a lock in `locks.rs`, or during an update for
+//! its results to be claimed.
 
 use std::mem;
 
@@ -113,9 +114,11 @@ impl<C, R> Server<C, R> {
         if mem::replace(&mut self.waiting.holds, holds) == holds {
             return;
         }
-        self.waiting.held_since = None;
         for (_, entry) in mem::take(&mut self.waiting.entries) {
             self.admit(now, entry, out);
+        }
+        if self.waiting.entries.iter().all(|(wait, _)| *wait != Wait::Limited) {
+            self.waiting.held_since = None;
         }
     }
 

@@ -179,9 +179,10 @@ impl ReplicaHost {
         self.ask_for_snapshot();
     }
 
-    /// Returns whether a caller waits for a snapshot that has not begun.
+    /// Returns whether a caller waits for a snapshot that the protocol has not ordered.
     pub(crate) fn awaits_snapshot_order(&self) -> bool {
-        self.snapshots.has_waiters() && self.snapshots.is_order_missing
+        let may_be_in_backlog = self.server.has_work() || self.server.is_lent();
+        self.snapshots.has_waiters() && self.snapshots.is_order_missing && !may_be_in_backlog
     }
 
     pub(super) fn shorten_idle_log(&self) {

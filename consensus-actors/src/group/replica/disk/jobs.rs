@@ -12,7 +12,10 @@ use super::{
     Checkpoint, REVIEW_EVERY,
     file::{Changes, Commit, LoadError, Loaded, Rewritten, RowError, RowView},
 };
-use crate::{group::replica::ReplicaHost, storage::snapshots::Forget};
+use crate::{
+    group::replica::ReplicaHost,
+    storage::snapshots::{AfterReports, Forget},
+};
 
 #[derive(Clone)]
 pub(super) enum FileJob {
@@ -97,6 +100,7 @@ impl ReplicaHost {
             && (snapshot.is_some() || disk.file.seed.get().is_some());
         let workers = if may_import { &self.context.workers } else { &disk.resources.committers };
         let peer_table = self.context.peer_table.clone();
+        let archive = self.context.archive.clone();
         workers(Box::new(move || {
             let Some(file) = file.upgrade() else { return };
             if !file.is_chaining_allowed() && peer_table.try_allow_chained_rows() {
@@ -128,7 +132,14 @@ impl ReplicaHost {
                 }
             };
             let attempt = Attempt { job, generation, began, snapshot_id };
-            me.run(|host| host.on_job_ended(attempt, result));
+            let is_lost = matches!(result, Err(LoadError::Lost(_)));
+            let report = move || me.run(|host| host.on_job_ended(attempt, result));
+            if is_lost {
+                // The archive may just be removing that snapshot. Its new list must arrive first.
+                archive.do_send(AfterReports(Box::new(report)));
+            } else {
+                report();
+            }
         }));
     }
 
