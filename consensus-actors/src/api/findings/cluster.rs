@@ -526,7 +526,7 @@ impl<'a> Cluster<'a> {
             if !member.up && member.is_misconfigured {
                 out.add(
                     format!("node {} and node {id} refuse each other{reason}", node.node),
-                    "correct the settings of one of them, and restart it",
+                    "correct the settings or the release of one of them, and restart it",
                 );
             } else if !member.up && self.node(id).is_some_and(|peer| differ_in_protocol(node, peer))
             {
@@ -699,9 +699,9 @@ impl<'a> Cluster<'a> {
             return "start the missing nodes, and run `doctor` on the others".to_owned();
         }
         let voters = voters(self.nodes[0], name);
-        // A node that is refused runs, and may only have other settings.
+        // A node that is refused runs, and may only have other settings, or too old a release.
         if voters.clone().any(|member| !member.up && member.is_misconfigured) {
-            return "correct the settings of the nodes that are refused".to_owned();
+            return "correct the settings or the release of the nodes that are refused".to_owned();
         }
         let running = voters.clone().filter(|member| member.up).count();
         // The leader of an eventual group is that of its log, in which witnesses vote too.
