@@ -7,6 +7,7 @@ use std::sync::{
 
 use consensus_actors::{
     Family, MemoryCluster,
+    eventual::Level,
     prelude::*,
     saga::{Guard, Guarded, Request, Saga, SagaCx, SagaDefinition, Sagas, StepOutcome, Undo},
 };
@@ -62,7 +63,7 @@ struct Round {
 impl Round {
     /// Two of three attempts lose their result.
     #[step(pivot, retry(backoff = "1ms..5ms"))]
-    async fn pay(&self, cx: &SagaCx) -> StepOutcome<[u32; 4]> {
+    async fn pay(&self, cx: &SagaCx) -> StepOutcome<[u32; 6]> {
         let Bar { tabs, attempts } = cx.get::<Bar>();
         let charge = |name| tabs.at(name).charge(self.cents);
         if attempts.load(SeqCst) == 0 {
@@ -74,6 +75,8 @@ impl Round {
             charge("ada").await.unwrap(),
             charge("bob").await.unwrap(),
             tabs.transaction().call(charge("bob")).commit().await.unwrap().0,
+            charge("cy").token().await.unwrap().0,
+            charge("cy").write(Level::Quorum).token().await.unwrap().0,
         ];
         match attempts.fetch_add(1, SeqCst) % 3 {
             2 => StepOutcome::Done(replies),
@@ -87,7 +90,7 @@ impl Round {
 #[tokio::test]
 async fn calls_of_a_repeated_step_take_effect_once() {
     let (_cluster, _, sagas) = start::<Round>().await;
-    for replies in [[5, 10, 5, 10], [15, 20, 15, 20]] {
+    for replies in [[5, 10, 5, 10, 5, 10], [15, 20, 15, 20, 15, 20]] {
         let run = sagas.start(Round { cents: 5 }).await.unwrap();
         assert_eq!(run.wait().await.unwrap(), Saga::Completed(replies));
     }

@@ -330,7 +330,17 @@ impl<R, K> Call<R, K> {
         await_answer(self.send_as(may_batch)?).await
     }
 
-    /// Sends the call and returns the encoded reply.
+    /// Sends a call of the program that wants a token. In the step of a saga, it gets a key.
+    pub(crate) async fn answer_with_token(mut self) -> Result<Answer> {
+        let step_key = self.add_step_key();
+        let answer = self.encoded_answer().await?;
+        if let Some(key) = step_key {
+            key.note_reply(is_encoded_error(&answer.reply));
+        }
+        Ok(answer)
+    }
+
+    /// Sends a call of the framework, and returns the encoded reply.
     pub(crate) async fn encoded_answer(self) -> Result<Answer> {
         await_answer(self.send()?).await
     }
@@ -489,12 +499,7 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithToken<
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let mut call = self.call;
-            let step_key = call.add_step_key();
-            let Answer { reply, token, .. } = call.encoded_answer().await?;
-            if let Some(key) = step_key {
-                key.note_reply(is_encoded_error(&reply));
-            }
+            let Answer { reply, token, .. } = self.call.answer_with_token().await?;
             Ok((decode(&reply)?, token.ok_or_else(Error::without_token)?))
         })
     }

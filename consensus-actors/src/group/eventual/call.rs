@@ -94,7 +94,7 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithSessio
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let answer = self.0.encoded_answer().await?;
+            let answer = self.0.answer_with_token().await?;
             let token = answer.session_token().ok_or_else(Error::without_token)?;
             Ok((decode(&answer.reply)?, Arc::unwrap_or_clone(token)))
         })
