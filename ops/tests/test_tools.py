@@ -115,6 +115,8 @@ class Tools(Case):
             ("groups/shop/transfer?to=1", '{"to":1}'),
         ]:
             self.assertIn("named twice", run("curl", "-s", f"{node.http}/v1/{path}", "-d", "\ufeff" + body))
+        refusal = run("curl", "-s", f"{node.http}/v1/groups/shop/commands/add?by=2", "-d", "{}")
+        self.assertIn("move it into the body", refusal)
         self.assertEqual(node.query("get"), 0)
 
     def test_a_failed_lookup_is_no_error_of_the_configuration(self) -> None:

@@ -53,9 +53,12 @@ pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpRe
     let group = group(&request, state, name, true)?;
     let body = json::without_mark(&request.body);
     let in_url = url_arguments(http)?;
-    let arguments = match request.body.is_empty() {
-        true => Arguments::Text(in_url),
-        false => Arguments::Json(json_arguments(&body, &in_url)?),
+    let arguments = if request.body.is_empty() {
+        Arguments::Text(in_url)
+    } else {
+        let in_body = json_arguments(&body, &in_url)?;
+        check_no_argument_in_url(&group, name, &in_url)?;
+        Arguments::Json(in_body)
     };
     let key = header(http, "Idempotency-Key", Code::InvalidKey)?;
     let call = NamedCall { state, name, arguments, eventual: levels::of_write(http)? };
@@ -65,6 +68,21 @@ pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpRe
         request.node.metrics.totals.commits.add(began.elapsed());
     }
     Ok(respond(replied, is_for_key))
+}
+
+/// Refuses an argument in the URL of a command with a body. It would silently get its default.
+fn check_no_argument_in_url(group: &Group, command: &str, in_url: &[(String, String)]) -> Result {
+    let commands = group.kind.state.interface.commands;
+    let Some(declared) = commands.iter().find(|declared| declared.name == command) else {
+        return Ok(());
+    };
+    let is_in_url = |argument: &str| in_url.iter().any(|(name, _)| name == argument);
+    let Some(argument) = declared.arguments.iter().find(|argument| is_in_url(argument.name)) else {
+        return Ok(());
+    };
+    let name = argument.name;
+    let message = format!("`{name}` is in the URL of a command with a body; move it into the body");
+    Err(Error::new(Code::InvalidArgument, message))
 }
 
 pub(super) fn json_arguments<'a>(
