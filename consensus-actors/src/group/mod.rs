@@ -1,14 +1,13 @@
 //! A group on a node: the roles of its protocol, its replica, and the connections between them.
 //!
-//! * `protocols.rs`: the list of protocols; `raft.rs`, `multi_paxos.rs`, `pbft.rs`: their roles as
-//!   actors
-//! * `role.rs`, `role_slot.rs`: the actor of a role, and the delivery of inputs while roles change
-//! * `split_roles.rs`, `placement.rs`: roles that run in several actors
+//! * `raft.rs`, `multi_paxos.rs`, `pbft.rs`, `zab.rs`, `epaxos.rs`: the protocols' roles as actors
+//! * `role/`, `role_slot.rs`: the actor of a role, and the delivery of inputs while roles change
+//! * `split_roles.rs`: roles that run in several actors; `threads.rs`: their threads
 //! * `registry.rs`: all groups and families of the node; `hosted.rs`: one group, as tools use it
 //! * `replica/`: the actor that runs the group's server
 //! * `wiring.rs`: the connections between the roles and the peers, the clock, the disk and the
 //!   replica
-//! * `sharding.rs`: which group of a family has a key
+//! * `calls/`: the way of a call to the group that has its key
 //! * `status.rs`: the state of the group, for operators and clients
 
 pub(crate) mod activity;

@@ -302,6 +302,7 @@ impl GroupStatus {
         *lock(&self.snapshot_failure) = None;
         *lock(&self.storage) = None;
         self.is_checking_upcast.store(false, Ordering::Relaxed);
+        self.has_hanging_commit.store(false, Ordering::Relaxed);
         *lock(&self.comparison) = None;
     }
 

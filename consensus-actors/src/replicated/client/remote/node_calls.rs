@@ -57,6 +57,8 @@ impl NodeCalls {
             request,
             NodeRequest::Transaction { .. } | NodeRequest::ScopedTransaction { .. }
         );
+        let is_for_routes =
+            matches!(request, NodeRequest::Routes(_) | NodeRequest::RoutesNear { .. });
         self.started += 1;
         self.calls.insert(
             FIRST + self.started,
@@ -64,7 +66,7 @@ impl NodeCalls {
                 call,
                 deadline,
                 is_transaction,
-                needs_leader: !matches!(request, NodeRequest::Routes(_)),
+                needs_leader: !is_for_routes,
                 outcome: Outcome::NotApplied,
             },
         );
