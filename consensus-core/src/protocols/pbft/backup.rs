@@ -11,16 +11,8 @@ use crate::{
 
 /// The role of a replica that accepts the proposals of another one.
 #[derive(Clone, Debug)]
-pub struct Backup {
-    _private: (),
-}
-
-impl Backup {
-    /// Makes the role of a replica whose view has begun, and has another primary.
-    pub(super) fn new() -> Self {
-        Self { _private: () }
-    }
-}
+#[non_exhaustive]
+pub struct Backup;
 
 impl Step<Pbft> for Backup {
     fn name(&self) -> &'static str {

@@ -123,20 +123,15 @@ pub fn is_checkpoint_disputed(state: &State) -> bool {
 impl State {
     /// Returns whether this replica's next request asks for a checkpoint.
     pub(super) fn request_checkpoint_if_due(&mut self) -> bool {
-        let Checkpoints {
-            new_commands: commands,
-            new_bytes: bytes,
-            is_wanted,
-            next_request,
-            saving,
-            ..
-        } = &self.checkpoints;
+        let Checkpoints { new_commands, new_bytes, is_wanted, next_request, saving, .. } =
+            &self.checkpoints;
         let limits = &self.config.log;
-        let is_due =
-            (*is_wanted || *commands >= limits.snapshot_entries || *bytes >= limits.snapshot_bytes)
-                && saving.is_empty()
-                && self.now >= *next_request
-                && self.wall_time().is_some_and(|time| self.clients.allows_checkpoint(time));
+        let has_grown =
+            *new_commands >= limits.snapshot_entries || *new_bytes >= limits.snapshot_bytes;
+        let is_due = (*is_wanted || has_grown)
+            && saving.is_empty()
+            && self.now >= *next_request
+            && self.wall_time().is_some_and(|time| self.clients.allows_checkpoint(time));
         if is_due {
             self.checkpoints.next_request = self.now + self.config.request_timeout();
         }

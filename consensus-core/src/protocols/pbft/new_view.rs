@@ -35,8 +35,7 @@ impl Beginning {
         for proof in changes().flat_map(|change| &change.prepared) {
             let proposal = proof.pre_prepare.body;
             let known = latest.entry(proposal.sequence).or_insert(proposal);
-            let order = proposal.view.cmp(&known.view);
-            if order.is_gt() {
+            if proposal.view > known.view {
                 *known = proposal;
             }
         }

@@ -81,7 +81,7 @@ impl State {
     pub(super) fn role(&self) -> Role {
         match (self.has_begun(), self.is_primary()) {
             (false, _) => ViewChanging { since: None }.into(),
-            (true, false) => Backup::new().into(),
+            (true, false) => Backup.into(),
             (true, true) => Primary::new(self).into(),
         }
     }
