@@ -247,12 +247,7 @@ impl State {
 impl Attempt {
     /// Returns the size of the commands in the request.
     fn bytes(&self) -> usize {
-        match &self.request {
-            Request::PreAccept(value) | Request::Accept(Some(value)) | Request::Validate(value) => {
-                value.batch.bytes()
-            }
-            Request::Accept(None) | Request::Recover => 0,
-        }
+        self.request.value().map_or(0, |value| value.batch.bytes())
     }
 
     /// Tells whether the reply of a node is missing. A validation asks only its own quorum.

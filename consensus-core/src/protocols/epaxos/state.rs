@@ -566,8 +566,6 @@ impl State {
             for ticket in self.reads.at_barrier.drain(..) {
                 out.push(Effect::ReadReady { ticket, at: self.index });
             }
-        }
-        if self.is_at_barrier() {
             self.take_wanted_snapshot(out);
         }
     }
