@@ -198,9 +198,9 @@ impl Replica {
         let others = self.others();
         let is_done =
             |peer: &&NodeId| self.pulled_from(**peer).is_some_and(|pull| pull.round == round);
-        if self.round.last_finished == Some(round)
-            || !self.are_enough(others.iter().filter(is_done).count() + 1)
-        {
+        let done_count = others.iter().filter(is_done).count() + 1;
+        let are_all_done = done_count >= self.progress.view.replicas().count();
+        if self.round.last_finished == Some(round) || !are_all_done {
             return;
         }
         self.round.finished += 1;
@@ -216,12 +216,6 @@ impl Replica {
         self.add_complete(self.progress.stable.clone().into());
         self.persist_progress(out);
         self.round.report_at = self.now;
-    }
-
-    /// Returns whether so many replicas are enough for a round.
-    fn are_enough(&self, replicas: usize) -> bool {
-        let all = self.progress.view.replicas().count();
-        replicas >= all
     }
 
     fn report(&self) -> Report {
@@ -244,7 +238,7 @@ impl Replica {
                 || !self.store.pending.is_empty()
                 || !seen.dots().all(|dot| stability.has(dot)),
             seen: seen.vector,
-            key_lifetime: self.reported_key_lifetime(),
+            key_lifetime: Some(self.config.key_lifetime),
         }
     }
 
@@ -348,7 +342,7 @@ impl Replica {
         let stable = self.progress.rounds.stable().vector;
         is_wanted |= stable.iter().any(|(writer, _)| !writers.contains(writer));
         let seen = Context { vector: seen, folded: 0 };
-        if !is_wanted || !self.are_enough(count) {
+        if !is_wanted || count < self.progress.view.replicas().count() {
             return None;
         }
         Some(MetadataCommand::EndRound { view, round, seen, writers })

@@ -78,10 +78,6 @@ impl Replica {
         self.is_first_trusted() && self.agreed_time().is_some()
     }
 
-    pub(super) fn reported_key_lifetime(&self) -> Option<Duration> {
-        Some(self.config.key_lifetime)
-    }
-
     /// One replica expires the keys for all, and its own setting may be too short by mistake. It has
     /// the reports of a majority by then, since it needs their clocks.
     fn longest_key_lifetime(&self) -> Duration {

@@ -141,14 +141,11 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         self.reads.has_merged = true;
-        let are_merged = self.merge(&records, out) == Merged::All;
-        if let Some(dots) = dots
-            && are_merged
-        {
-            self.add_complete_range(dots, out);
-        }
-        if !are_merged {
+        if self.merge(&records, out) != Merged::All {
             return;
+        }
+        if let Some(dots) = dots {
+            self.add_complete_range(dots, out);
         }
         // A record that changed nothing may have come before, and still be on its way to the disk.
         let after = self.journal.latest();
