@@ -509,21 +509,16 @@ impl<R: CommitRole> Process for Transactions<R> {
         });
         let instances = Instances::recover(common, now, records)?;
         let open = transactions.keys().copied().collect();
-        let question_at = now + QUESTION_PAUSE;
-        let reported = BTreeSet::new();
-        let ended = BTreeMap::new();
-        let callers = BTreeMap::new();
-        let stage = Stage::Open;
         Ok(Self {
             node,
             instances,
             transactions,
             open,
-            reported,
-            ended,
-            question_at,
-            callers,
-            stage,
+            reported: BTreeSet::new(),
+            ended: BTreeMap::new(),
+            question_at: now + QUESTION_PAUSE,
+            callers: BTreeMap::new(),
+            stage: Stage::Open,
         })
     }
 

@@ -82,17 +82,6 @@ impl Leader {
         !matches!(self.phase, Phase::Idle | Phase::Done { .. })
     }
 
-    fn ballot(&self) -> Option<Ballot> {
-        match &self.phase {
-            Phase::Preparing { ballot, .. } | Phase::Proposing { ballot, .. } => Some(*ballot),
-            Phase::Idle
-            | Phase::Collecting { .. }
-            | Phase::Resting
-            | Phase::Informing { .. }
-            | Phase::Done { .. } => None,
-        }
-    }
-
     /// Hashes into `out` what [`Role::fingerprint`] promises.
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
         let Self { transaction, phase, round, callers, .. } = self;
@@ -288,7 +277,11 @@ impl Leader {
 
     /// Gives up a ballot that an acceptor refuses, since a later one has started.
     fn on_nack(&mut self, now: Time, refused: Ballot, promised: Ballot) {
-        if self.ballot() == Some(refused) {
+        let is_current = matches!(
+            self.phase,
+            Phase::Preparing { ballot, .. } | Phase::Proposing { ballot, .. } if ballot == refused
+        );
+        if is_current {
             self.round = self.round.max(promised.round);
             self.refusals = self.refusals.saturating_add(1);
             self.phase = Phase::Resting;

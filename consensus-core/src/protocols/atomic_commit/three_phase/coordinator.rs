@@ -10,7 +10,7 @@ use crate::{
     base::{sorted::SortedMap, time::Time},
     contract::{
         error::RecoverError,
-        membership::voters::{Members, NodeId},
+        membership::voters::NodeId,
         process::{Address, Effect, Effects, Input, Ticket, Token},
     },
     protocols::{
@@ -177,7 +177,7 @@ impl Coordinator {
             Vote::Aborted => self.decide(Decision::Abort, out),
             Vote::Prepared => {
                 prepared.insert(from);
-                if are_all_prepared(transaction.participants(), prepared) {
+                if transaction.participants().voters().all(|node| prepared.contains(&node)) {
                     self.attempt(now, None, Decision::Commit, out);
                 }
             }
@@ -389,8 +389,4 @@ fn possible_decision<'a>(config: &Config, states: impl Iterator<Item = &'a State
         Some((_, decision)) if !config.has_bug(Mutant::AttemptsIgnored) => decision,
         Some(_) | None => Decision::Abort,
     }
-}
-
-fn are_all_prepared(participants: &Members, prepared: &BTreeSet<NodeId>) -> bool {
-    participants.voters().all(|node| prepared.contains(&node))
 }
