@@ -134,9 +134,5 @@ pub fn leaders(reports: &Reports) -> SortedMap<GroupId, (NodeId, &Led)> {
     }
     // The highest term of a group comes last, and so replaces the others.
     sorted::sort_by_key(&mut claims, |(group, (node, led))| (*group, led.term, *node));
-    let mut leaders = SortedMap::new();
-    for (group, leader) in claims {
-        leaders.insert(group, leader);
-    }
-    leaders
+    claims.into_iter().collect()
 }
