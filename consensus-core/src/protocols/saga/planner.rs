@@ -4,8 +4,6 @@
 //! first written as a record, and a request is sent only when the records that it depends on are
 //! durable. So another executor can continue the saga from its log at any point.
 
-mod replay;
-
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -58,8 +56,12 @@ impl Saga {
         now: Time,
         out: &mut Vec<Effect>,
     ) -> Self {
-        let saga = Self::open((id, graph), epoch, &[], input, now, out);
-        saga.expect("a saga without a log can begin")
+        let digest = graph.digest();
+        let mut saga = Self::new(id, graph, epoch, now);
+        saga.write(now, Record::Begun { digest, input, parent: None }, out);
+        saga.advance(now, out);
+        saga.report_end(out);
+        saga
     }
 
     /// Continues a saga from its log.
@@ -77,32 +79,41 @@ impl Saga {
         if log.is_empty() {
             return Err(Contradiction { seq: Seq(1), reason: "the log is empty" });
         }
-        Self::open((id, graph), epoch, log, Bytes::new(), now, out)
-    }
-
-    /// Continues a saga from its log, or begins it if the log is empty.
-    pub(crate) fn open(
-        (id, graph): (SagaId, Arc<Graph>),
-        epoch: Epoch,
-        log: &[Entry],
-        input: Bytes,
-        now: Time,
-        out: &mut Vec<Effect>,
-    ) -> Result<Self, Contradiction> {
-        let mut saga = Self::new(id, graph, epoch, now);
-        if log.is_empty() {
-            let digest = saga.graph.digest();
-            saga.write(now, Record::Begun { digest, input, parent: None }, out);
-        } else {
-            saga.replay(log)?;
-            // If the saga waits for an operator, nothing is written: otherwise the log would grow
-            // with every new executor.
-            if saga.has_work() {
-                saga.write(now, Record::Resumed, out);
-            }
+        let mut saga = Self::load((id, graph), epoch, log, now)?;
+        // If the saga waits for an operator, nothing is written: otherwise the log would grow with
+        // every new executor.
+        if saga.has_work() {
+            saga.write(now, Record::Resumed, out);
         }
         saga.advance(now, out);
         saga.report_end(out);
+        Ok(saga)
+    }
+
+    /// Reads a saga's log, and requests nothing before the first [order](Self::order) or event.
+    ///
+    /// # Errors
+    /// [`Contradiction`] if the log does not fit the graph.
+    pub fn load(
+        (id, graph): (SagaId, Arc<Graph>),
+        epoch: Epoch,
+        log: &[Entry],
+        now: Time,
+    ) -> Result<Self, Contradiction> {
+        let mut saga = Self::new(id, graph, epoch, now);
+        for entry in log {
+            if entry.seq != saga.last.next() {
+                return Err(Contradiction {
+                    seq: entry.seq,
+                    reason: "a record before it is missing",
+                });
+            }
+            saga.state.apply(&saga.graph, entry)?;
+            saga.requested.extend(entry.record.attempts());
+            saga.last = entry.seq;
+            saga.spent_before = entry.spent;
+        }
+        saga.durable = saga.last;
         Ok(saga)
     }
 
