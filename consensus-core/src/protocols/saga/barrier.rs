@@ -168,7 +168,13 @@ impl Row {
 
     /// Decides about a request to undo the step.
     fn admit_undo(&mut self, round: u32) -> Admission {
-        self.enter_undo_round(round);
+        // A later round may repeat an undo that was rejected.
+        if round > self.undo_round {
+            self.undo_round = round;
+            if matches!(self.undo, Progress::Answered(Answer::Rejected(_))) {
+                self.undo = Progress::Absent;
+            }
+        }
         match &self.undo {
             Progress::Answered(answer) => Admission::Replay(answer.clone()),
             Progress::Running => Admission::Busy,
@@ -176,31 +182,21 @@ impl Row {
         }
     }
 
-    /// Notes the round of a request to undo. A later round may repeat an undo that was rejected.
-    pub(super) fn enter_undo_round(&mut self, round: u32) {
-        if round > self.undo_round {
-            self.undo_round = round;
-            if matches!(self.undo, Progress::Answered(Answer::Rejected(_))) {
-                self.undo = Progress::Absent;
+    fn begin_undo(&mut self) -> Admission {
+        match &self.action {
+            // The step is still being executed, so it is not known yet what must be undone.
+            Progress::Running => Admission::Busy,
+            Progress::Answered(Answer::Done(output)) => {
+                self.undo = Progress::Running;
+                Admission::Run(Some(output.clone()))
+            }
+            Progress::Absent | Progress::Answered(Answer::Rejected(_)) => {
+                // The step has changed nothing, and later requests for it are refused.
+                let nothing = Answer::Done(Bytes::new());
+                self.undo = Progress::Answered(nothing.clone());
+                Admission::Replay(nothing)
             }
         }
-    }
-
-    pub(super) fn begin_undo(&mut self) -> Admission {
-        let output = match &self.action {
-            // The step is still being executed, so it is not known yet what must be undone.
-            Progress::Running => return Admission::Busy,
-            Progress::Answered(Answer::Done(output)) => Some(output.clone()),
-            Progress::Absent | Progress::Answered(Answer::Rejected(_)) => None,
-        };
-        if output.is_none() {
-            // The step has changed nothing, and later requests for it are refused.
-            let nothing = Answer::Done(Bytes::new());
-            self.undo = Progress::Answered(nothing.clone());
-            return Admission::Replay(nothing);
-        }
-        self.undo = Progress::Running;
-        Admission::Run(output)
     }
 }
 

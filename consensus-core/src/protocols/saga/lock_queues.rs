@@ -33,18 +33,14 @@ impl LockQueues {
         saga: SagaId,
         keys: &'a [String],
     ) -> Option<(&'a str, SagaId)> {
-        keys.iter().find_map(|key| {
-            let mut ahead = self.ahead(saga, key);
-            Some((key.as_str(), ahead.next()?))
-        })
+        keys.iter().find_map(|key| Some((key.as_str(), self.ahead(saga, key).next()?)))
     }
 
     /// Returns a key that a saga waits for, and the saga that holds it.
     pub(super) fn waits_for(&self, saga: SagaId) -> Option<(&str, SagaId)> {
         let keys = self.keys.get(&saga)?;
         // Every saga ahead in the queue counts, even if it waits for another key itself (29).
-        let ahead = |key| self.ahead(saga, key);
-        keys.iter().find_map(|key| Some((key.as_str(), ahead(key).next()?)))
+        keys.iter().find_map(|key| Some((key.as_str(), self.ahead(saga, key).next()?)))
     }
 
     /// Returns the sagas that are ahead of a saga in the queue of a key.

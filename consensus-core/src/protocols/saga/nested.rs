@@ -141,9 +141,8 @@ impl NestedSagas {
             return Err(error);
         }
         self.queues.enter(root, keys);
-        if self.members.insert(saga, Member { parent, root, has_ended: false }).is_none() {
-            *self.sizes.entry(root).or_default() += 1;
-        }
+        self.members.insert(saga, Member { parent, root, has_ended: false });
+        *self.sizes.entry(root).or_default() += 1;
         if let Some(parent) = parent {
             self.children.entry(parent).or_default().insert(saga);
         }
