@@ -1,7 +1,5 @@
 //! Which requests the leader takes into the log.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use super::{
@@ -10,7 +8,7 @@ use super::{
 };
 use crate::{
     client::{Ask, Failure, Request},
-    contract::{error::SubmitError, process::Ticket},
+    contract::error::SubmitError,
     state::{
         effects::{EffectCommand, sinks::INDIRECT_STARTS_FACTOR},
         releases::NotAdmitted,
@@ -30,61 +28,25 @@ const ENVELOPE_BYTES_MAX: usize = 1_024;
 /// of its participants. It also has room for the sender of a message, and the spans of a delivery.
 const TRANSACTION_BYTES_MAX: usize = 128 << 10;
 
-pub(super) struct Admission {
-    keys_max: usize,
-    /// The unanswered requests that the handlers of sinks have made.
-    pub(super) tickets_of_sinks: BTreeSet<Ticket>,
+/// Returns whether a request exceeds its limit. Transactions and effects have a higher one.
+pub(super) fn is_too_large(request: &Request, command_bytes_max: usize) -> bool {
+    let may_be_larger = || match request {
+        Request::Propose(entry) => {
+            GroupCommand::in_entry(entry).is_some_and(|command| command.is_transaction_or_effect())
+        }
+        Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
+        Request::Admin(_) => false,
+    };
+    let excess = request.size().saturating_sub(command_bytes_max + ENVELOPE_BYTES_MAX);
+    excess > TRANSACTION_BYTES_MAX || (excess > 0 && !may_be_larger())
 }
 
-impl Admission {
-    pub(super) fn new(keys_max: usize) -> Self {
-        Self { keys_max, tickets_of_sinks: BTreeSet::new() }
-    }
-
-    /// Returns whether a request exceeds its limit. Transactions and effects have a higher one.
-    pub(super) fn is_too_large(request: &Request, command_bytes_max: usize) -> bool {
-        let may_be_larger = || match request {
-            Request::Propose(entry) => GroupCommand::in_entry(entry)
-                .is_some_and(|command| command.is_transaction_or_effect()),
-            Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
-            Request::Admin(_) => false,
-        };
-        let excess = request.size().saturating_sub(command_bytes_max + ENVELOPE_BYTES_MAX);
-        excess > TRANSACTION_BYTES_MAX || (excess > 0 && !may_be_larger())
-    }
-
-    /// Returns whether a request is taken however many others wait.
-    pub(super) fn is_urgent(request: &Request) -> bool {
-        match request {
-            Request::Propose(entry) => GroupCommand::frees_something(entry),
-            Request::Query { .. } => false,
-            Request::Admin(_) => true,
-        }
-    }
-
-    /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
-    pub(super) fn check(
-        &self,
-        replica: &AnyReplica,
-        shares: &Shares,
-        entry: &Bytes,
-        is_from_sink: bool,
-    ) -> Result<(), SubmitError> {
-        if !replica.knows_transactions() && is_transaction(entry) {
-            // The group is new, and is raised soon.
-            return Err(SubmitError::NotLeader { leader: None });
-        }
-        if !replica.versions().has_effects()
-            || replica.is_outbox_full()
-            || replica.has_backlog_of_runs()
-        {
-            let request = EnvelopeRef::command(entry).unwrap_or_default();
-            check_effects(replica, shares, &request, is_from_sink)?;
-        }
-        if replica.lacks_room_for_key(entry, self.keys_max) {
-            return Err(SubmitError::TooManyKeys { limit: self.keys_max });
-        }
-        Ok(())
+/// Returns whether a request is taken however many others wait.
+pub(super) fn is_urgent(request: &Request) -> bool {
+    match request {
+        Request::Propose(entry) => GroupCommand::frees_something(entry),
+        Request::Query { .. } => false,
+        Request::Admin(_) => true,
     }
 }
 
@@ -135,10 +97,7 @@ impl<C, R> Server<C, R> {
         {
             return Err(Failure::Refused(SubmitError::Unsupported));
         }
-        let shares = &self.outbox.shares;
-        self.admission
-            .check(&self.replica, shares, entry, is_from_sink)
-            .map_err(Failure::Refused)?;
+        self.check_group_is_ready(entry, is_from_sink).map_err(Failure::Refused)?;
         let membership = || now.node.possible_members();
         let admitted =
             self.releases().admit_commands(&self.replica, self.config.node, membership, entry);
@@ -160,6 +119,26 @@ impl<C, R> Server<C, R> {
             return Err(Failure::Rejected(Rejection::Malformed));
         }
         Ok(commands)
+    }
+
+    /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
+    fn check_group_is_ready(&self, entry: &Bytes, is_from_sink: bool) -> Result<(), SubmitError> {
+        let replica = self.replica();
+        if !replica.knows_transactions() && is_transaction(entry) {
+            // The group is new, and is raised soon.
+            return Err(SubmitError::NotLeader { leader: None });
+        }
+        if !replica.versions().has_effects()
+            || replica.is_outbox_full()
+            || replica.has_backlog_of_runs()
+        {
+            let request = EnvelopeRef::command(entry).unwrap_or_default();
+            check_effects(replica, &self.outbox.shares, &request, is_from_sink)?;
+        }
+        if replica.lacks_room_for_key(entry, self.config.keys_max) {
+            return Err(SubmitError::TooManyKeys { limit: self.config.keys_max });
+        }
+        Ok(())
     }
 }
 

@@ -40,12 +40,18 @@ pub(crate) mod tickets;
 mod timers;
 mod waiting;
 
-use std::{mem, time::Duration, vec::IntoIter};
+use std::{collections::BTreeSet, mem, time::Duration, vec::IntoIter};
 
 use bytes::Bytes;
 
+pub use self::{
+    admission::COMMAND_BYTES_MAX,
+    interface::{
+        Config, Delivery, Effect, Event, Input, NewReplica, NodeView, Now, ProtocolInput,
+        ProtocolOutput, Receiver, Refusal, Route, TransactionStatus,
+    },
+};
 use self::{
-    admission::Admission,
     backlog::Backlog,
     byzantine::is_signed,
     decoded::DecodedCommands,
@@ -57,13 +63,6 @@ use self::{
     stamps::Stamps,
     tickets::{REQUESTS_MAX, Requester, Tickets, own_attempt},
     timers::Timers,
-};
-pub use self::{
-    admission::COMMAND_BYTES_MAX,
-    interface::{
-        Config, Delivery, Effect, Event, Input, NewReplica, NodeView, Now, ProtocolInput,
-        ProtocolOutput, Receiver, Refusal, Route, TransactionStatus,
-    },
 };
 use crate::{
     base::{codec::Encode, time::Time},
@@ -83,7 +82,7 @@ use crate::{
         replica::{
             AnyReplica, Envelope, GroupCommand, Mutant, Rejection, Reply, Spare, VoterClocks,
         },
-        transaction,
+        transaction::Admission,
     },
 };
 
@@ -104,7 +103,8 @@ pub struct Server<C, R> {
     signed_replies: pbft::Replies,
     backlog: Backlog,
     decoded: DecodedCommands,
-    admission: Admission,
+    /// The unanswered requests that the handlers of sinks have made.
+    tickets_of_sinks: BTreeSet<Ticket>,
     waiting: waiting::Waiting,
     reads: Reads,
     stamps: Stamps,
@@ -166,7 +166,7 @@ impl<C, R> Server<C, R> {
             signed_replies: pbft::Replies::default(),
             backlog: Backlog::default(),
             decoded: DecodedCommands::default(),
-            admission: Admission::new(config.keys_max),
+            tickets_of_sinks: BTreeSet::new(),
             waiting: Default::default(),
             reads: Reads::default(),
             stamps: Stamps::new(
@@ -422,7 +422,7 @@ impl<C, R> Server<C, R> {
             Request::Propose(_) | Request::Admin(_) => None,
         };
         let ticket = self.tickets.issue(Requester::Remote(from, attempt), query);
-        if self.tickets.is_overfull() && !Admission::is_urgent(&request) {
+        if self.tickets.is_overfull() && !admission::is_urgent(&request) {
             return self.refuse(now, [ticket], &SubmitError::Busy { limit: REQUESTS_MAX }, out);
         }
         self.accept(now, ticket, request, out);
@@ -440,7 +440,7 @@ impl<C, R> Server<C, R> {
         if let Request::Propose(entry) = &mut request {
             self.take_mark_of_sink(ticket, entry);
         }
-        if Admission::is_too_large(&request, self.config.command_bytes_max) {
+        if admission::is_too_large(&request, self.config.command_bytes_max) {
             return self.reply(now, ticket, Err(Rejection::Malformed), out);
         }
         if !self.has_replica() {
@@ -460,7 +460,7 @@ impl<C, R> Server<C, R> {
     /// Proposes an entry, refuses it, or lets it wait.
     fn admit(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
         let Some(mut entry) = self.pass_or_wait(now, entry, out) else { return };
-        let is_from_sink = self.admission.tickets_of_sinks.contains(&entry.ticket);
+        let is_from_sink = self.tickets_of_sinks.contains(&entry.ticket);
         let commands = match self.check_entry(now, &entry.command, is_from_sink, out) {
             Ok(commands) => commands,
             Err(failure) => return self.answer(now, entry.ticket, Err(failure), out),
@@ -469,10 +469,10 @@ impl<C, R> Server<C, R> {
         let admitted = if self.leads() {
             self.locks.admit(now.time, &self.replica, commands.as_deref(), entry)
         } else {
-            transaction::Admission::Propose(entry)
+            Admission::Propose(entry)
         };
         match admitted {
-            transaction::Admission::Propose(entry) => {
+            Admission::Propose(entry) => {
                 if let Some(commands) = commands {
                     self.decoded.keep(entry.ticket, commands, entry.command.len());
                 }
@@ -480,13 +480,11 @@ impl<C, R> Server<C, R> {
                 self.propose(now, entry, out);
                 self.propose_waiting_behind(now, ticket, out);
             }
-            transaction::Admission::Waits => {}
-            transaction::Admission::Answered(ticket, answer) => {
+            Admission::Waits => {}
+            Admission::Answered(ticket, answer) => {
                 self.answer(now, ticket, Ok(Bytes::from(answer.encoded()).into()), out);
             }
-            transaction::Admission::Refused(ticket) => {
-                self.reply(now, ticket, Err(Rejection::Locked), out)
-            }
+            Admission::Refused(ticket) => self.reply(now, ticket, Err(Rejection::Locked), out),
         }
     }
 
@@ -792,7 +790,7 @@ impl<C, R> Server<C, R> {
         out: &mut Effects<C, R>,
     ) {
         self.locks.on_finished(ticket);
-        self.admission.tickets_of_sinks.remove(&ticket);
+        self.tickets_of_sinks.remove(&ticket);
         self.note_end_of_entry(ticket);
         let shows_state =
             matches!(result, Ok(Answered { index: Some(_), .. }) | Err(Failure::Rejected(_)));

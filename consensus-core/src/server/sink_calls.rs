@@ -31,7 +31,7 @@ impl<C, R> Server<C, R> {
         if !is_marked {
             return;
         }
-        self.admission.tickets_of_sinks.insert(ticket);
+        self.tickets_of_sinks.insert(ticket);
         *entry = with_mark_toggled(entry);
     }
 }
