@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::{Admin, Attempt, CallError, Request, order::Place};
 use crate::{
@@ -106,42 +107,34 @@ pub(super) struct Call<W> {
 /// Attempts of a call that may have reached a log, each with whether it was answered. Usually there
 /// is only one, which needs no allocation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpenAttempts {
-    first: Option<(Attempt, bool)>,
-    others: Vec<(Attempt, bool)>,
-}
+pub(super) struct OpenAttempts(SmallVec<(Attempt, bool), 1>);
 
 impl OpenAttempts {
     pub(super) fn insert(&mut self, attempt: Attempt) {
-        match self.first {
-            None => self.first = Some((attempt, false)),
-            Some(_) => self.others.push((attempt, false)),
-        }
+        self.0.push((attempt, false));
     }
 
     pub(super) fn remove(&mut self, attempt: Attempt) {
-        self.first.take_if(|(open, _)| *open == attempt);
-        self.others.retain(|(open, _)| *open != attempt);
+        self.0.retain(|(open, _)| *open != attempt);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.first.is_none() && self.others.is_empty()
+        self.0.is_empty()
     }
 
     /// Returns whether an attempt has no answer yet.
     pub(super) fn awaits(&self, attempt: Attempt) -> bool {
-        self.first.iter().chain(&self.others).any(|open| *open == (attempt, false))
+        self.0.contains(&(attempt, false))
     }
 
     /// Returns the number of attempts without an answer.
     pub(super) fn unanswered(&self) -> u32 {
-        self.first.iter().chain(&self.others).filter(|(_, is_answered)| !is_answered).count() as u32
+        self.0.iter().filter(|(_, is_answered)| !is_answered).count() as u32
     }
 
     /// Notes the answer to an attempt. Returns false if none was expected.
     pub(super) fn answer(&mut self, attempt: Attempt) -> bool {
-        let mut all = self.first.iter_mut().chain(&mut self.others);
-        let awaited = all.find(|open| **open == (attempt, false));
+        let awaited = self.0.iter_mut().find(|open| **open == (attempt, false));
         awaited.map(|(_, is_answered)| *is_answered = true).is_some()
     }
 }
