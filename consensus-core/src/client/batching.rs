@@ -43,7 +43,7 @@ impl<W> Client<W> {
     /// Starts a command as [`Client::call`] does. It shares a request with the commands before and
     /// after it that have the same terms. Their effects have the same [`CallId`].
     ///
-    /// Use it only if the group [knows batches](crate::replica::Replica::knows_batches), and for a
+    /// Use it only if the group [knows batches](crate::replica::Versions::has_batches), and for a
     /// command that [may be in one](crate::StateMachine::may_batch).
     ///
     /// # Errors

@@ -124,7 +124,7 @@ impl<C, R> Server<C, R> {
     /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
     fn check_group_is_ready(&self, entry: &Bytes, is_from_sink: bool) -> Result<(), SubmitError> {
         let replica = self.replica();
-        if !replica.knows_transactions() && is_transaction(entry) {
+        if !replica.versions().has_transactions() && is_transaction(entry) {
             // The group is new, and is raised soon.
             return Err(SubmitError::NotLeader { leader: None });
         }

@@ -369,7 +369,7 @@ impl<C, R> Server<C, R> {
                 self.client.call_in_batch(command, Some(caller), terms)
             }
             Ask::Keyed { key, command }
-                if batches(&command) && self.rules().knows_keys_in_batches() =>
+                if batches(&command) && self.rules().versions().has_key_settings() =>
             {
                 self.client.call_in_batch_once(key, command, Some(caller), terms)
             }
@@ -388,7 +388,7 @@ impl<C, R> Server<C, R> {
     fn allows_in_batch(&self, command: &[u8]) -> bool {
         // Replicas would end a batch at a locked command, and those after it would be sent again.
         !self.config.interferes_by_key
-            && self.rules().knows_batches()
+            && self.rules().versions().has_batches()
             && self.trusts_peers()
             && !self.replica.may_be_locked(command)
     }

@@ -12,7 +12,7 @@ impl<C, R> Server<C, R> {
 
     /// Returns whether the numbers may jump now. The target of a hand-over gets those of its source.
     fn may_jump_numbers(&self) -> bool {
-        self.replica.knows_number_jump() && self.replica.may_raise() && !self.awaits_span()
+        self.replica.versions().jumps_numbers() && self.replica.may_raise() && !self.awaits_span()
     }
 
     /// Proposes the jump if the group needs it and is ready for it, and looks again later.

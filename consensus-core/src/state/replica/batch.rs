@@ -179,16 +179,6 @@ impl<'a> Iterator for BatchReplies<'a> {
 }
 
 impl<S: AnyState + ?Sized> Replica<S> {
-    /// Returns whether all members of the group know batches.
-    pub(crate) fn knows_batches(&self) -> bool {
-        self.versions.has_batches()
-    }
-
-    /// Returns whether all members of the group know batches with idempotency keys.
-    pub(crate) fn knows_keys_in_batches(&self) -> bool {
-        self.versions.has_key_settings()
-    }
-
     /// Checks each command of a batch as a single one is checked. Returns the decoded commands.
     pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Box<dyn Commands>, String> {
         batch.clone().try_for_each(|command| self.check_limits(command))?;
@@ -205,7 +195,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// It does not ask `may_batch`, since releases of a program may differ in that.
     pub(super) fn read_batch(&self, mut batch: Batch<'_>) -> Result<Box<dyn Commands>, StopReason> {
         let invalid = |what| StopReason::UnreadableEntry(DecodeError::Invalid(what));
-        if !self.knows_batches() || batch.has_keys && !self.knows_keys_in_batches() {
+        if !self.versions.has_batches() || batch.has_keys && !self.versions.has_key_settings() {
             return Err(invalid("batch before all members know batches"));
         }
         let mut all = (self.state_type.commands)(Some(batch.left));

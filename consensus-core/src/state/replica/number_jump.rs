@@ -25,16 +25,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.seen_index().0 < JUMPED_INDEX_MIN
     }
 
-    /// Returns whether all members know the entry that lets the numbers jump.
-    pub(crate) fn knows_number_jump(&self) -> bool {
-        self.versions.jumps_numbers()
-    }
-
     /// Raises the revisions, and the index that commands see, to the time in microseconds. Only the
     /// first such entry has an effect.
     pub(super) fn jump_numbers(&mut self) -> Reply {
         // Only a faulty replica sends it so early. A snapshot could not keep its result.
-        if !self.knows_number_jump() {
+        if !self.versions.jumps_numbers() {
             return Err(Rejection::Malformed);
         }
         if self.counts_from_zero() {

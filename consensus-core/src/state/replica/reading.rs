@@ -66,7 +66,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Ok(GroupCommand::KeyLifetime(_))) if !self.versions.has_key_settings() => {
                 return Err("not all members of the group know key lifetimes yet".to_owned());
             }
-            Some(Ok(GroupCommand::DemandDecision { .. })) if !self.knows_demands() => {
+            Some(Ok(GroupCommand::DemandDecision { .. })) if !self.versions.takes_demands() => {
                 return Err("not all members of the group know demands yet".to_owned());
             }
             Some(Ok(GroupCommand::DropExpired { .. })) if !self.versions.reaches_floor() => {
@@ -77,10 +77,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             {
                 return Err("not all members of the group know the age of keys yet".to_owned());
             }
-            Some(Ok(GroupCommand::JumpNumbers)) if !self.knows_number_jump() => {
+            Some(Ok(GroupCommand::JumpNumbers)) if !self.versions.jumps_numbers() => {
                 return Err("not all members of the group know jumps of numbers yet".to_owned());
             }
-            Some(Ok(GroupCommand::ScopedTransaction(..))) if !self.knows_scopes() => {
+            Some(Ok(GroupCommand::ScopedTransaction(..))) if !self.versions.has_scopes() => {
                 return Err("not all members of the group know keys with a scope yet".to_owned());
             }
             Some(Ok(GroupCommand::ScopedTransaction(_, task)))
@@ -265,7 +265,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             | GroupCommand::DemandDecision { .. }
             | GroupCommand::Effect(_) => {}
             GroupCommand::Transaction(command) | GroupCommand::ScopedTransaction(command, _) => {
-                if self.knows_transactions() {
+                if self.versions.has_transactions() {
                     self.read_transaction(command)?;
                 }
             }

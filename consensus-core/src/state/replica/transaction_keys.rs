@@ -27,14 +27,9 @@ pub(super) const FORMER_HOMES: &[u8] = b"\xfdformer homes";
 const REFUSAL: u8 = 0xfb;
 
 impl<S: AnyState + ?Sized> Replica<S> {
-    /// Returns whether all members of the group know keys with a scope.
-    pub(super) fn knows_scopes(&self) -> bool {
-        self.versions.has_scopes()
-    }
-
     /// Returns the state's key and the caller's key, if a key has a scope.
     pub(super) fn scope_of<'a>(&self, key: &'a TransactionKey) -> Option<(&'a [u8], &'a [u8])> {
-        key.scope().filter(|_| self.knows_scopes())
+        key.scope().filter(|_| self.versions.has_scopes())
     }
 
     /// Returns the name of a transaction's key in the table. No command's key has that name.

@@ -101,19 +101,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.tables.transactions.is_empty()
     }
 
-    /// Returns whether all members of the group know transactions.
-    pub(crate) fn knows_transactions(&self) -> bool {
-        self.versions.has_transactions()
-    }
-
-    /// Returns whether all members of the group know [`GroupCommand::DemandDecision`].
-    pub(super) fn knows_demands(&self) -> bool {
-        self.versions.takes_demands()
-    }
-
     pub(super) fn answer_demand(&mut self, id: TransactionId, expires: WallTime) -> Reply {
         // A snapshot of an earlier version could not keep the cutoff.
-        if !self.knows_demands() {
+        if !self.versions.takes_demands() {
             return Err(Rejection::Malformed);
         }
         Ok(self.tables.transactions.demand(self.now, id, expires).encoded().into())
@@ -160,11 +150,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     fn answer_entry(&mut self, command: TransactionCommand, task: Option<KeyTask>) -> Reply {
         // A leader of an earlier release may have accepted the entry. Its replica skips it, too.
-        if !self.knows_transactions() {
+        if !self.versions.has_transactions() {
             return Err(Rejection::Malformed);
         }
         // A snapshot of an earlier version could not keep the key of a branch.
-        if task.is_some() && !self.knows_scopes() {
+        if task.is_some() && !self.versions.has_scopes() {
             return Err(Rejection::Malformed);
         }
         self.enter_transaction(&command)?;
@@ -248,7 +238,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// # Errors
     /// The reason why a call cannot be part of a transaction, as text.
     pub(super) fn check_transaction(&self, command: &TransactionCommand) -> Result<(), String> {
-        if !self.knows_transactions() {
+        if !self.versions.has_transactions() {
             return Err("not all members of the group know transactions yet".to_owned());
         }
         for call in command.calls() {
