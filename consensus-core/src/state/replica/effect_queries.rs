@@ -18,7 +18,7 @@ use crate::{
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the state that a query reads has certainly not changed after `since`.
     pub fn is_unchanged(&self, query: &[u8], since: Index) -> bool {
-        self.tables.transactions.is_unchanged(&self.parts_of_operation(query), since)
+        self.tables.transactions.changes.is_unchanged(&self.parts_of_operation(query), since)
     }
 
     /// Makes [`is_unchanged`](Self::is_unchanged) tell the keys of a family apart from now on.
@@ -163,10 +163,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn stop_at_lock(&self, range: &KeyRange, order: Order) -> Result<Option<String>, Rejection> {
         let locks = self.lock_table();
         let (beginning, locked) = match order {
-            Order::Ascending => (
-                Some(range.first().to_owned()),
-                self.tables.transactions.first_locked(range.first()),
-            ),
+            Order::Ascending => (Some(range.first().to_owned()), locks.first_from(range.first())),
             Order::Descending if locks.is_wholly_locked() => return Err(Rejection::Locked),
             Order::Descending => {
                 let end = range.upper_end();

@@ -322,7 +322,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         else {
             return false;
         };
-        !self.tables.transactions.has_lock_where(&|key| layout.is_in(key.as_bytes(), &given.span))
+        !self.lock_table().has_where(&|key| layout.is_in(key.as_bytes(), &given.span))
             || self.hand_over_bugs.has(Mutant::LocksIgnored)
     }
 }

@@ -31,12 +31,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a transaction has locked a part of the state.
     #[inline]
     pub fn has_locks(&self) -> bool {
-        self.tables.transactions.has_locks()
+        !self.lock_table().is_empty()
     }
 
     /// Returns a transaction that has locked one of these parts of the state.
     pub fn lock_holder(&self, parts: &Parts) -> Option<TransactionId> {
-        self.tables.transactions.holder(parts)
+        self.lock_table().holder(parts)
     }
 
     pub(crate) fn lock_table(&self) -> &LockTable {
@@ -93,7 +93,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         let key = split_key(command).filter(|_| self.state_type.is_family);
         let key = key.and_then(|(key, _)| str::from_utf8(key).ok());
-        key.is_none_or(|key| self.tables.transactions.first_locked(key) == Some(key))
+        key.is_none_or(|key| self.lock_table().first_from(key) == Some(key))
     }
 
     /// Returns whether the group has finished all transactions.
@@ -111,7 +111,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns whether a transaction has locked what a command uses.
     pub(super) fn is_locked(&self, parts: &Parts) -> bool {
-        self.tables.transactions.has_locks() && self.tables.transactions.holder(parts).is_some()
+        self.has_locks() && self.lock_holder(parts).is_some()
     }
 
     /// Carries out an entry of a transaction.

@@ -410,7 +410,7 @@ impl Coordinator {
             Vote::Conflict => self.abort(Verdict::Conflict, out),
             Vote::Expired => self.abort(Verdict::Expired, out),
             // The home keeps no record if no other participant needs the decision.
-            Vote::Lost if self.keeps_no_record() => {
+            Vote::Lost if self.participants_in_doubt().is_empty() => {
                 self.phase = Phase::Unknown;
                 self.answer(Verdict::Unknown, out);
             }
@@ -426,16 +426,8 @@ impl Coordinator {
             Decision::Commit => self.commit(Verdict::CommittedWithoutReplies, out),
             // The participants may have committed already, told by the leader of the home, which
             // then forgets the decision. In that case they ignore the order to abort.
-            Decision::Abort => self.abort(self.verdict_without_record(), out),
+            Decision::Abort => self.abort(Verdict::Unknown, out),
         }
-    }
-
-    fn verdict_without_record(&self) -> Verdict {
-        Verdict::Unknown
-    }
-
-    fn keeps_no_record(&self) -> bool {
-        self.participants_in_doubt().is_empty()
     }
 
     /// Returns the participants besides the home that have voted yes, or may have.

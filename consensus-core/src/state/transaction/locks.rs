@@ -65,7 +65,8 @@ impl LockTable {
         self.whole.filter(&is_wanted).or_else(by_key)
     }
 
-    pub(super) fn first_from<'a>(&'a self, first: &'a str) -> Option<&'a str> {
+    /// Returns the first locked key from `first` on.
+    pub(crate) fn first_from<'a>(&'a self, first: &'a str) -> Option<&'a str> {
         self.whole
             .map(|_| first)
             .or_else(|| Some(self.keys.range(Key::new(first)..).next()?.0.as_str()))
@@ -84,7 +85,7 @@ impl LockTable {
         self.whole.is_some()
     }
 
-    pub(super) fn has_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+    pub(crate) fn has_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
         self.whole.is_some() || self.keys.keys().any(|key| is_wanted(key.as_str()))
     }
 

@@ -60,7 +60,7 @@ pub(crate) struct TransactionTable {
     pub(super) overrides: BTreeMap<TransactionId, Override>,
     pub(super) cutoffs: Cutoffs,
     /// It follows from the log since the last restore, and is not saved.
-    pub(super) changes: ChangeTable,
+    pub(crate) changes: ChangeTable,
     /// The index of the entry that is being applied. After a hand-over, commands see a higher one.
     pub(crate) applied: Index,
     /// The effects of the entry that is being applied.
@@ -104,21 +104,6 @@ pub enum WaitsFor {
 }
 
 impl TransactionTable {
-    /// Returns whether a part of the state is locked.
-    #[inline]
-    pub(crate) fn has_locks(&self) -> bool {
-        !self.locks.is_empty()
-    }
-
-    /// Returns a transaction that has locked one of these parts.
-    pub(crate) fn holder(&self, parts: &Parts) -> Option<TransactionId> {
-        self.locks.holder(parts)
-    }
-
-    pub(crate) fn has_lock_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
-        self.locks.has_where(is_wanted)
-    }
-
     /// Returns the transactions that have locked a key for which `is_wanted` is true.
     pub(crate) fn holders_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<TransactionId> {
         let holders = self.branches.iter().filter(|(_, branch)| match &branch.parts {
@@ -126,15 +111,6 @@ impl TransactionTable {
             Parts::Keys(keys) => keys.iter().any(|key| is_wanted(key.as_str())),
         });
         holders.map(|(id, _)| *id).collect()
-    }
-
-    /// Returns the first locked key from `first` on.
-    pub(crate) fn first_locked<'a>(&'a self, first: &'a str) -> Option<&'a str> {
-        self.locks.first_from(first)
-    }
-
-    pub(crate) fn is_unchanged(&self, parts: &Parts, since: Index) -> bool {
-        self.changes.is_unchanged(parts, since)
     }
 
     pub(crate) fn forget_changes(&mut self) {
@@ -362,7 +338,7 @@ impl TransactionTable {
             return Ok(answer);
         }
         let replies = match self.try_calls(state, site, &parts, calls) {
-            Ok(tried) => self.keep_numbers(tried),
+            Ok(replies) => replies,
             Err(refusal) => return Ok(refusal),
         };
         self.locks.lock(id, &parts);
@@ -394,8 +370,7 @@ impl TransactionTable {
         // The rest of the position is new too, so that the trial draws numbers that are still free.
         site.position.now = to.max(branch.position.now);
         match self.try_calls(state, site, &branch.parts, &branch.calls) {
-            Ok(tried) => {
-                let replies = self.keep_numbers(tried);
+            Ok(replies) => {
                 branch.position = site.position;
                 branch.replies.clone_from(&replies);
                 self.branches.insert(id, branch);
@@ -414,23 +389,20 @@ impl TransactionTable {
     }
 
     /// Carries calls out on a copy of the parts that they use, so that the state stays as it is.
+    /// Their effects are dropped, but the numbers that they have drawn stay taken, because the
+    /// commit gets them again.
     fn try_calls<S: AnyState + ?Sized>(
-        &self,
+        &mut self,
         state: &mut S,
         site: Site<'_>,
         parts: &Parts,
         calls: &[Call],
-    ) -> Result<(Vec<Bytes>, Collected), Answer> {
+    ) -> Result<Vec<Bytes>, Answer> {
         let mut copy = copy_for_trial(state, parts, calls);
-        carry_out(&mut *copy, site.for_trial(), calls)
-    }
-
-    /// Returns the replies of a trial. Its effects are dropped, but the numbers that it has drawn
-    /// stay taken, because the commit gets them again.
-    fn keep_numbers(&mut self, (replies, mut effects): (Vec<Bytes>, Collected)) -> Vec<Bytes> {
+        let (replies, mut effects) = carry_out(&mut *copy, site.for_trial(), calls)?;
         effects.items.clear();
         self.effects = effects;
-        replies
+        Ok(replies)
     }
 
     /// Returns the answer if another transaction has locked one of these parts.
@@ -476,9 +448,8 @@ impl TransactionTable {
             self.finish(state, site, id, Decision::Commit);
             prepared.unwrap_or_default()
         } else {
-            let tried = self.try_calls(state, site, &parts, calls);
-            let replies = match tried {
-                Ok(tried) => self.keep_numbers(tried),
+            let replies = match self.try_calls(state, site, &parts, calls) {
+                Ok(replies) => replies,
                 Err(refusal) => return Ok(refusal),
             };
             self.effects = carry_out(state, site, calls).unwrap_or_default().1;
@@ -552,10 +523,7 @@ impl TransactionTable {
             let without_replies = Answer::Decided(Some(Decision::Commit));
             return replies.clone().map_or(without_replies, KeptReplies::into_answer);
         }
-        let has_expired = now > expires;
-        Answer::Decided(
-            (has_expired || self.cutoffs.has_passed(now, id)).then_some(Decision::Abort),
-        )
+        Answer::Decided(self.is_too_late_to_commit(now, id, expires).then_some(Decision::Abort))
     }
 
     /// Answers a group that holds locks for a transaction, and makes sure of a decision soon.
