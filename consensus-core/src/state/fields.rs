@@ -78,7 +78,7 @@ struct UnknownFields<'a> {
 }
 
 /// The value is not a struct.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Default, thiserror::Error)]
 #[error("the value is not a struct")]
 struct NoStruct;
 
@@ -118,21 +118,46 @@ impl SerializeStruct for Names<'_> {
     }
 }
 
+/// Implements methods of a `Serializer` that only return an error. Without a list, these are the
+/// methods for all values but `Some`, newtypes and structs.
 macro_rules! refuse {
-    ($($method:ident($($kind:ty),*)),* $(,)?) => {
-        $(fn $method(self, $(_: $kind),*) -> Result<Self::Ok, NoStruct> {
-            Err(NoStruct)
-        })*
+    () => {
+        refuse!(
+            serialize_bool(bool) -> Ok,
+            serialize_i8(i8) -> Ok,
+            serialize_i16(i16) -> Ok,
+            serialize_i32(i32) -> Ok,
+            serialize_i64(i64) -> Ok,
+            serialize_u8(u8) -> Ok,
+            serialize_u16(u16) -> Ok,
+            serialize_u32(u32) -> Ok,
+            serialize_u64(u64) -> Ok,
+            serialize_f32(f32) -> Ok,
+            serialize_f64(f64) -> Ok,
+            serialize_char(char) -> Ok,
+            serialize_str(&str) -> Ok,
+            serialize_bytes(&[u8]) -> Ok,
+            serialize_none() -> Ok,
+            serialize_unit() -> Ok,
+            serialize_unit_struct(&'static str) -> Ok,
+            serialize_unit_variant(&'static str, u32, &'static str) -> Ok,
+            serialize_seq(Option<usize>) -> SerializeSeq,
+            serialize_tuple(usize) -> SerializeTuple,
+            serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
+            serialize_tuple_variant(&'static str, u32, &'static str, usize)
+                -> SerializeTupleVariant,
+            serialize_map(Option<usize>) -> SerializeMap,
+            serialize_struct_variant(&'static str, u32, &'static str, usize)
+                -> SerializeStructVariant,
+        );
+    };
+    ($($method:ident($($kind:ty),*) -> $accepted:ident),+ $(,)?) => {
+        $(fn $method(self, $(_: $kind),*) -> Result<Self::$accepted, Self::Error> {
+            Err(Default::default())
+        })+
     };
 }
-
-macro_rules! refuse_compound {
-    ($($method:ident($($kind:ty),*) -> $compound:ident),* $(,)?) => {
-        $(fn $method(self, $(_: $kind),*) -> Result<Self::$compound, NoStruct> {
-            Err(NoStruct)
-        })*
-    };
-}
+pub(super) use refuse;
 
 impl Serializer for Names<'_> {
     type Ok = Vec<&'static str>;
@@ -145,35 +170,7 @@ impl Serializer for Names<'_> {
     type SerializeStruct = Self;
     type SerializeStructVariant = Impossible<Self::Ok, NoStruct>;
 
-    refuse!(
-        serialize_bool(bool),
-        serialize_i8(i8),
-        serialize_i16(i16),
-        serialize_i32(i32),
-        serialize_i64(i64),
-        serialize_u8(u8),
-        serialize_u16(u16),
-        serialize_u32(u32),
-        serialize_u64(u64),
-        serialize_f32(f32),
-        serialize_f64(f64),
-        serialize_char(char),
-        serialize_str(&str),
-        serialize_bytes(&[u8]),
-        serialize_none(),
-        serialize_unit(),
-        serialize_unit_struct(&'static str),
-        serialize_unit_variant(&'static str, u32, &'static str),
-    );
-
-    refuse_compound!(
-        serialize_seq(Option<usize>) -> SerializeSeq,
-        serialize_tuple(usize) -> SerializeTuple,
-        serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
-        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> SerializeTupleVariant,
-        serialize_map(Option<usize>) -> SerializeMap,
-        serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
-    );
+    refuse!();
 
     fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<Self::Ok, NoStruct> {
         Err(NoStruct)

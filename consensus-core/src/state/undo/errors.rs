@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Serialize, Serializer, ser::Impossible};
 
+use crate::state::fields::refuse;
+
 /// Returns whether a reply is encoded like the `Err` of a `Result`, and so becomes a dead letter.
 /// That holds for a variant `Err` of any enum, also in an `Option` or a struct with one unnamed field.
 #[inline]
@@ -22,14 +24,6 @@ struct OnlyErrors {
     of_enum: Option<&'static str>,
 }
 
-macro_rules! refuse {
-    ($($method:ident($($kind:ty),*) -> $accepted:ident),* $(,)?) => {
-        $(fn $method(self, $(_: $kind),*) -> Result<Self::$accepted, fmt::Error> {
-            Err(fmt::Error)
-        })*
-    };
-}
-
 impl Serializer for OnlyErrors {
     type Ok = ();
     type Error = fmt::Error;
@@ -41,33 +35,8 @@ impl Serializer for OnlyErrors {
     type SerializeStruct = Impossible<(), fmt::Error>;
     type SerializeStructVariant = Impossible<(), fmt::Error>;
 
-    refuse!(
-        serialize_bool(bool) -> Ok,
-        serialize_i8(i8) -> Ok,
-        serialize_i16(i16) -> Ok,
-        serialize_i32(i32) -> Ok,
-        serialize_i64(i64) -> Ok,
-        serialize_u8(u8) -> Ok,
-        serialize_u16(u16) -> Ok,
-        serialize_u32(u32) -> Ok,
-        serialize_u64(u64) -> Ok,
-        serialize_f32(f32) -> Ok,
-        serialize_f64(f64) -> Ok,
-        serialize_char(char) -> Ok,
-        serialize_str(&str) -> Ok,
-        serialize_bytes(&[u8]) -> Ok,
-        serialize_none() -> Ok,
-        serialize_unit() -> Ok,
-        serialize_unit_struct(&'static str) -> Ok,
-        serialize_unit_variant(&'static str, u32, &'static str) -> Ok,
-        serialize_seq(Option<usize>) -> SerializeSeq,
-        serialize_tuple(usize) -> SerializeTuple,
-        serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
-        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> SerializeTupleVariant,
-        serialize_map(Option<usize>) -> SerializeMap,
-        serialize_struct(&'static str, usize) -> SerializeStruct,
-        serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
-    );
+    refuse!();
+    refuse!(serialize_struct(&'static str, usize) -> SerializeStruct);
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> fmt::Result {
         value.serialize(self)
