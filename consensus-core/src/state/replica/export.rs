@@ -43,7 +43,7 @@ pub struct SavedHead {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the encoded [`ExportedState`] of a key that has a state, or of the only state.
     pub(super) fn export_state(&self, key: Option<&str>) -> Bytes {
-        let mut buffer = ReplyBuffer(Vec::new());
+        let mut buffer = LimitedBuffer { bytes: Vec::new(), bytes_max: REPLY_BYTES_MAX };
         let write = AssertUnwindSafe(|| match key {
             Some(key) => {
                 let family = self.machine.copy(Some(&Parts::of_state(key)));
@@ -55,7 +55,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Ok(Ok(_)) => {
                 // A family begins with the header of its map, and the key.
                 let start = key.map_or(0, |key| 1 + to_compact(key).len());
-                let state = Bytes::copy_from_slice(buffer.0.get(start..).unwrap_or_default());
+                let state = Bytes::copy_from_slice(buffer.bytes.get(start..).unwrap_or_default());
                 ExportedState::Encoded { form: self.program.form(), state }
             }
             Ok(Err(error)) => ExportedState::Failed(error.to_string()),
@@ -76,16 +76,20 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 }
 
-/// Stops the encoding of a large state early.
-struct ReplyBuffer(Vec<u8>);
+/// Stops the encoding of a large state early. Only an export shows the error.
+pub(super) struct LimitedBuffer {
+    pub(super) bytes: Vec<u8>,
+    pub(super) bytes_max: usize,
+}
 
-impl Write for ReplyBuffer {
+impl Write for LimitedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > REPLY_BYTES_MAX {
-            let reason = format!("it has over {REPLY_BYTES_MAX} bytes, so export it from a backup");
+        if self.bytes.len() + bytes.len() > self.bytes_max {
+            let reason =
+                format!("it has over {} bytes, so export it from a backup", self.bytes_max);
             return Err(io::Error::other(reason));
         }
-        self.0.write(bytes)
+        self.bytes.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -2,11 +2,10 @@
 
 use std::{
     collections::BTreeSet,
-    io::{self, Write},
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use super::{AnyState, Replica};
+use super::{AnyState, Replica, export::LimitedBuffer};
 use crate::{
     base::msgpack::Nils,
     state::{
@@ -150,24 +149,5 @@ impl<S: AnyState + ?Sized> Replica<S> {
         state.write_to(&mut reencoded, Nils::Ignored).ok()?;
         let hash = |encoded: &[u8]| self.hash_fields(&mut ValueHasher::new(&[]), encoded, trusted);
         Some(hash(&reencoded)? != hash(original)?)
-    }
-}
-
-/// Refuses to grow beyond a limit.
-struct LimitedBuffer {
-    bytes: Vec<u8>,
-    bytes_max: usize,
-}
-
-impl Write for LimitedBuffer {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes.len() + bytes.len() > self.bytes_max {
-            return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        self.bytes.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
