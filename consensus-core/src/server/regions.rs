@@ -57,20 +57,16 @@ impl RegionWork {
 
 /// Returns the first command or query in an entry. It stands for the entry in the sample.
 fn first_call(entry: &Bytes) -> Option<Bytes> {
-    match (Batch::in_entry(entry), GroupCommand::in_entry(entry)) {
-        (Some(mut batch), _) => batch.next().map(|command| entry.slice_ref(command)),
-        (
-            _,
-            Some(
-                GroupCommand::Transaction(transaction)
-                | GroupCommand::ScopedTransaction(transaction, _),
-            ),
-        ) => {
-            let (Call::Command(call) | Call::Query(call)) = transaction.calls().first()?;
-            Some(call.clone())
-        }
-        (None, _) => EnvelopeRef::command(entry),
+    if let Some(mut batch) = Batch::in_entry(entry) {
+        return batch.next().map(|command| entry.slice_ref(command));
     }
+    if let Some(command) = GroupCommand::in_entry(entry)
+        && let Some(transaction) = command.transaction()
+    {
+        let (Call::Command(call) | Call::Query(call)) = transaction.calls().first()?;
+        return Some(call.clone());
+    }
+    EnvelopeRef::command(entry)
 }
 
 impl<C, R> Server<C, R> {

@@ -178,17 +178,13 @@ impl Collection {
 
     /// Reads a header. Also returns the number of items or of keys and values, and what follows.
     fn begin(encoded: &[u8]) -> Option<(Self, u64, &[u8])> {
-        let (count, rest) = match *encoded {
-            [marker @ 0x80..=0x9f, ref rest @ ..] => ([0, 0, 0, marker & 0x0f], rest),
-            [0xdc | 0xde, a, b, ref rest @ ..] => ([0, 0, a, b], rest),
-            [0xdd | 0xdf, a, b, c, d, ref rest @ ..] => ([a, b, c, d], rest),
-            _ => return None,
-        };
-        let count = u64::from(u32::from_be_bytes(count));
-        Some(match encoded {
-            [0x80..=0x8f | 0xde | 0xdf, ..] => (Self::Map(0, None), 2 * count, rest),
-            _ => (Self::list(), count, rest),
-        })
+        let mut rest = encoded;
+        if let Ok(entries) = rmp::decode::read_map_len(&mut rest) {
+            return Some((Self::Map(0, None), 2 * u64::from(entries), rest));
+        }
+        rest = encoded;
+        let items = rmp::decode::read_array_len(&mut rest).ok()?;
+        Some((Self::list(), items.into(), rest))
     }
 
     fn add(&mut self, Hash(value): Hash) {

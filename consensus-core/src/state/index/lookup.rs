@@ -12,7 +12,7 @@ use super::{
 };
 use crate::state::{
     items::{EXAMINED_MAX, PAGE_LIMIT},
-    scan::{measure_within, successor},
+    scan::{end_of_prefix, measure_within, successor},
     transaction_id::TransactionId,
 };
 
@@ -120,14 +120,8 @@ impl Interval {
     /// Keeps the entries whose encoded values begin with `prefix`.
     pub fn keep_prefix(&mut self, prefix: &str) {
         self.raise_start(prefix);
-        // The first text without the prefix has a higher last character. If there is no higher one,
-        // the character before it is raised.
-        let mut end = prefix.to_owned();
-        while let Some(last) = end.pop() {
-            if let Some(higher) = (last..=char::MAX).nth(1) {
-                end.push(higher);
-                return self.lower_end(&end);
-            }
+        if let Some(end) = end_of_prefix(prefix) {
+            self.lower_end(&end);
         }
     }
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use crate::{
     base::{
         codec::{
-            Decode, DecodeError, Encode, from_compact, put_bytes, put_u32, put_u64, take_bytes,
-            take_u8, take_u32, take_u64, to_compact,
+            Decode, DecodeError, Encode, from_compact, put_all, put_bytes, put_u32, put_u64,
+            take_bytes, take_u8, take_u32, take_u64, to_compact,
         },
         time::WallTime,
     },
@@ -350,10 +350,7 @@ impl Decode for GroupCommand {
 
 /// Appends the names of fields.
 pub(super) fn put_fields(out: &mut Vec<u8>, fields: &[String]) {
-    put_u32(out, fields.len() as u32);
-    for field in fields {
-        put_bytes(out, field.as_bytes());
-    }
+    put_all(out, fields.iter(), |out, field| put_bytes(out, field.as_bytes()));
 }
 
 /// Reads the names of fields.
@@ -382,12 +379,8 @@ pub(crate) fn check_each<E>(
     if let Some(effect) = EffectCommand::in_request(command) {
         return effect.commands().into_iter().try_for_each(check);
     }
-    let Ok(
-        GroupCommand::Transaction(transaction) | GroupCommand::ScopedTransaction(transaction, _),
-    ) = GroupCommand::decode_all(Bytes::copy_from_slice(command))
-    else {
-        return Ok(());
-    };
+    let Some(decoded) = GroupCommand::decode_copy(command) else { return Ok(()) };
+    let Some(transaction) = decoded.transaction() else { return Ok(()) };
     transaction.calls().iter().try_for_each(|call| match call {
         Call::Command(command) => check(command),
         Call::Query(_) => Ok(()),

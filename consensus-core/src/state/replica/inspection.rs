@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
-use super::{AnyReplica, AnyState, keys::earlier, repair::Replacement, side_tables::Digest};
+use super::{AnyReplica, AnyState, repair::Replacement, side_tables::Digest};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
     state::{divergence::StateDigest, spans::Phase, transaction::Parts},
@@ -65,7 +65,7 @@ impl<'a> Inspection<'a> {
     /// Returns the hashes that need a pass over all messages, timers and idempotency keys.
     pub fn contents(self) -> TableDigests {
         let replica = self.0;
-        let oldest_key = earlier(replica.now, replica.key_lifetime);
+        let oldest_key = replica.now - replica.key_lifetime;
         let tables = replica.tables.each().into_iter();
         TableDigests::of(tables.flat_map(|table| table.digests_of_contents(oldest_key)))
     }

@@ -4,7 +4,7 @@ use std::{borrow::Cow, time::Duration};
 
 use super::{
     AnyState, Rejection, Replica, Reply,
-    keys::{KeyUsage, earlier, scoped_to_state},
+    keys::{KeyUsage, scoped_to_state},
 };
 use crate::{
     base::{hash::keyed_digest, time::WallTime},
@@ -49,12 +49,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn expire_keys(&mut self) {
-        self.tables.keys.expire_before(earlier(self.now, self.key_lifetime));
+        self.tables.keys.expire_before(self.now - self.key_lifetime);
     }
 
     pub(super) fn drop_renewed_keys(&mut self, after: &[u8]) -> Reply {
         self.expire_keys();
-        let oldest_kept = earlier(self.now, self.key_lifetime);
+        let oldest_kept = self.now - self.key_lifetime;
         let next = self.tables.keys.remove_renewed(oldest_kept, after, EXAMINED_MAX);
         encode_reply(&mut self.local.scratch, &next, true)
     }

@@ -136,10 +136,10 @@ impl Keys {
 
     pub(super) fn usage(&self, now: WallTime, lifetime: Duration) -> KeyUsage {
         let period = lifetime.min(RATE_PERIOD);
-        let recent = self.count_from(earlier(now, period)) as u128;
+        let recent = self.count_from(now - period) as u128;
         let forecast = recent * lifetime.as_millis() / period.as_millis().max(1);
         KeyUsage {
-            kept: self.count_from(earlier(now, lifetime)),
+            kept: self.count_from(now - lifetime),
             forecast: forecast.try_into().unwrap_or(usize::MAX),
             lifetime,
         }
@@ -571,10 +571,6 @@ fn unpacked(packed: &[u8]) -> Vec<u8> {
     key
 }
 
-pub(super) fn earlier(now: WallTime, by: Duration) -> WallTime {
-    WallTime(now.0.saturating_sub(by.as_millis() as u64))
-}
-
 /// Returns the name under which an idempotency key is stored for one state of a family.
 pub(crate) fn scoped_to_state(state: &[u8], key: &[u8]) -> Vec<u8> {
     [&[0xfe], &twox_hash::XxHash3_64::oneshot(state).to_le_bytes()[..], key].concat()
@@ -598,13 +594,12 @@ mod tests {
         let mut keys = Keys::default();
         assert_eq!(keys.find_reply(&key, 1), None);
         keys.remember(&key, 1, Ok(Bytes::from_static(b"r")), morning);
-        keys.expire_before(earlier(morning, KEY_LIFETIME));
+        keys.expire_before(morning - KEY_LIFETIME);
         assert_eq!(keys.find_reply(&key, 1), Some(Ok(Bytes::from_static(b"r"))));
         assert_eq!(keys.find_reply(&key, 2), Some(Err(Rejection::KeyReused)));
-        keys.expire_before(earlier(
-            WallTime(morning.0 + KEY_LIFETIME.as_millis() as u64 + 1),
-            KEY_LIFETIME,
-        ));
+        keys.expire_before(
+            WallTime(morning.0 + KEY_LIFETIME.as_millis() as u64 + 1) - KEY_LIFETIME,
+        );
         assert_eq!(keys.find_reply(&key, 2), None);
     }
 
@@ -632,7 +627,7 @@ mod tests {
         for (digest, key) in [(1, "a"), (2, r#""b""#), (3, "b")] {
             assert!(matches!(keys.find_reply(key.as_bytes(), digest), Some(Ok(_))), "{key}");
         }
-        keys.expire_before(earlier(WallTime(2 + KEY_LIFETIME.as_millis() as u64), KEY_LIFETIME));
+        keys.expire_before(WallTime(2 + KEY_LIFETIME.as_millis() as u64) - KEY_LIFETIME);
         assert!(keys.len() == 0, "{keys:?}");
     }
 
@@ -700,10 +695,10 @@ mod tests {
         for (at, key) in [(1, b"a"), (2, b"b")] {
             keys.remember(key, 1, Err(Rejection::Panicked), WallTime(at));
         }
-        assert!(keys.is_full_for(b"c", 2, earlier(WallTime(2), KEY_LIFETIME)));
-        assert!(!keys.is_full_for(b"c", 3, earlier(WallTime(2), KEY_LIFETIME)));
-        assert!(!keys.is_full_for(b"b", 2, earlier(WallTime(2), KEY_LIFETIME)));
-        assert!(keys.is_full_for(b"c", 2, earlier(WallTime(1 + day), KEY_LIFETIME)));
-        assert!(!keys.is_full_for(b"c", 2, earlier(WallTime(2 + day), KEY_LIFETIME)));
+        assert!(keys.is_full_for(b"c", 2, WallTime(2) - KEY_LIFETIME));
+        assert!(!keys.is_full_for(b"c", 3, WallTime(2) - KEY_LIFETIME));
+        assert!(!keys.is_full_for(b"b", 2, WallTime(2) - KEY_LIFETIME));
+        assert!(keys.is_full_for(b"c", 2, WallTime(1 + day) - KEY_LIFETIME));
+        assert!(!keys.is_full_for(b"c", 2, WallTime(2 + day) - KEY_LIFETIME));
     }
 }

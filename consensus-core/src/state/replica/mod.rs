@@ -593,8 +593,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn drop_expired(&mut self, history_age: Option<Duration>) -> Reply {
         self.sessions.expire(self.now);
         let ages = Ages {
-            oldest_key: keys::earlier(self.now, self.key_lifetime),
-            oldest_history: history_age.map(|age| keys::earlier(self.now, age)),
+            oldest_key: self.now - self.key_lifetime,
+            oldest_history: history_age.map(|age| self.now - age),
         };
         let mut is_complete = true;
         for table in self.tables.each_mut() {

@@ -259,7 +259,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             self.machine.take_states(&mut *state);
         }
-        let oldest_kept = super::keys::earlier(self.now, self.key_lifetime);
+        let oldest_kept = self.now - self.key_lifetime;
         let oldest_kept = self.versions.keeps_age_of_keys().then_some(oldest_kept);
         for table in self.tables.each_mut() {
             table.store_page(&mut page, &mut region.staged, oldest_kept)?;

@@ -7,7 +7,6 @@ use super::{
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
     group_command::GroupCommand,
-    keys::earlier,
 };
 use crate::{
     base::{
@@ -332,7 +331,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let Some(command) = body.command() else { return false };
         let is_full_for = |key: &[u8]| {
             are_keys_many
-                && self.tables.keys.is_full_for(key, room, earlier(now, self.key_lifetime))
+                && self.tables.keys.is_full_for(key, room, now - self.key_lifetime)
                 && self.unsettled.as_ref().is_none_or(|unsettled| !unsettled.keys.contains_key(key))
         };
         if let Some(batch) = Batch::in_command(command) {
