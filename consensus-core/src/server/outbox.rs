@@ -182,7 +182,7 @@ impl Outbox {
     }
 
     /// Notes that the receiver of a delivery has all its messages up to a revision.
-    pub(super) fn on_delivered(&mut self, now: Time, id: u64, mut upto: u64) {
+    pub(super) fn on_delivered(&mut self, now: Time, id: u64, upto: u64) {
         for recipient in self.recipients.values_mut() {
             let Some(place) = recipient.in_flight.iter().position(|delivery| delivery.id == id)
             else {
@@ -190,9 +190,7 @@ impl Outbox {
             };
             let InFlight { queue_id, last_revision, .. } = recipient.in_flight.swap_remove(place);
             let Some(queue) = recipient.queues.get_mut(&queue_id) else { return };
-            if upto > last_revision {
-                upto = last_revision;
-            }
+            let upto = upto.min(last_revision);
             // The pause doubles, unless at least one message has arrived.
             let retries =
                 if matches!(queue_id, QueueId::Group(..)) { GROUP_RETRIES } else { RETRIES };

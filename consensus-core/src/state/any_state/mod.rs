@@ -208,10 +208,7 @@ pub trait AnyState: Any + Send {
     fn keep_fields(&mut self, kept: &[String]);
     /// Does what [`Self::keep_fields`] does, after a command. Returns a field whose new value is
     /// discarded.
-    fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str> {
-        self.keep_fields(kept);
-        None
-    }
+    fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str>;
     /// Ends a command, after [`keep_fields`](Self::keep_fields): removes its state if it has deleted
     /// that, or has left a new key in the default state.
     fn end_command(&mut self, cx: &mut Cx);

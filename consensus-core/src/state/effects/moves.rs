@@ -205,12 +205,10 @@ impl Tables {
             left,
             is_suspended: self.is_suspended(),
             tokens: self.numbers.tokens.clone(),
-            ..Remainder::default()
+            // With these, the target skips incoming messages that this group has already applied.
+            delivered: self.numbers.delivered.clone(),
+            numbers: self.numbers.spans.clone(),
         };
-        // With these, the target skips incoming messages that this group has already applied.
-
-        remainder.delivered = self.numbers.delivered.clone();
-        remainder.numbers = self.numbers.spans.clone();
         // With these, the target can tell a subscriber that it has missed events.
         for (part, dropped) in self.dropped_within(span) {
             remainder.numbers.dropped.set(&part, dropped);

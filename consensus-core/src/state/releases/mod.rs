@@ -288,9 +288,6 @@ impl Releases {
         command: &[u8],
         members: impl Iterator<Item = NodeId>,
     ) -> Result<(), UnknownToMember> {
-        if self.disputed.is_empty() {
-            return Ok(());
-        }
         let Some(name) = operation_name(command).filter(|name| self.disputed.contains(*name))
         else {
             return Ok(());

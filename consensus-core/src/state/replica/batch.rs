@@ -233,9 +233,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             };
             match result {
                 Ok(()) => {}
-                Err(Rejection::Locked) => {
-                    break;
-                }
+                Err(Rejection::Locked) => break,
                 Err(rejection) => replies.push(rejection.tag()),
             }
             executed += 1;

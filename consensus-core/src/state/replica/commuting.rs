@@ -204,7 +204,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.sessions.renew(session, low, self.now);
         }
         for ((session, request, _), (digest, reply)) in replies {
-            self.sessions.remember_digest(session, request, digest, reply);
+            self.sessions.remember(session, request, digest, reply);
         }
         for (key, (digest, reply)) in keys {
             self.tables.keys.remember(&key, digest, reply, self.now);

@@ -22,7 +22,7 @@ use crate::{
         history::Claim,
         replica::{Batch, EnvelopeRef, Versions, repair::RepairStep},
         request::MARK,
-        spans::{Ownership, Step},
+        spans::{Counters, Ownership, Phase, Step},
         transaction::{Call, TransactionCommand, TransactionId, scope::KeyTask},
     },
 };
@@ -237,7 +237,13 @@ impl Ownership {
         let Some(GroupCommand::HandOver(step)) = GroupCommand::in_entry(entry) else {
             return known;
         };
-        Self::after_logged_step(known, step)
+        let mut known = known.unwrap_or_else(|| Self::before(&step));
+        // Only the data shows when a sweep ends, so here it counts as ended.
+        if matches!(known.phase, Phase::Sweeping(_)) {
+            known.phase = Phase::Idle;
+        }
+        let changed = known.after(&step, Counters::default());
+        Some(changed.unwrap_or(known))
     }
 }
 

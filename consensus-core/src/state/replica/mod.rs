@@ -83,7 +83,7 @@ pub use undo::{Spare, Step as CommandStep, Steps};
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
-    sessions::{RequestCheck, Sessions},
+    sessions::{RequestCheck, Sessions, digest},
     side_tables::{Ages, SideTables},
 };
 #[cfg(feature = "mutants")]
@@ -529,7 +529,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 };
                 // Such a command has changed nothing, and is sent again.
                 if !matches!(reply, Err(Rejection::Locked | Rejection::OutOfTurn)) {
-                    self.sessions.remember(session, request, command, reply.clone());
+                    self.sessions.remember(session, request, digest(command), reply.clone());
                 }
                 reply
             }

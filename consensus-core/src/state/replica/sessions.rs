@@ -191,16 +191,6 @@ impl Sessions {
         &mut self,
         id: SessionId,
         request: RequestId,
-        command: &[u8],
-        reply: Reply,
-    ) {
-        self.remember_digest(id, request, digest(command), reply);
-    }
-
-    pub(super) fn remember_digest(
-        &mut self,
-        id: SessionId,
-        request: RequestId,
         digest: u64,
         reply: Reply,
     ) {
@@ -266,7 +256,7 @@ mod tests {
     const NOON: WallTime = WallTime(1_000_000_000);
 
     fn replied(sessions: &mut Sessions, id: SessionId, request: u64) {
-        sessions.remember(id, RequestId(request), b"x", Ok(Bytes::from_static(b"r")));
+        sessions.remember(id, RequestId(request), digest(b"x"), Ok(Bytes::from_static(b"r")));
     }
 
     fn check(sessions: &mut Sessions, id: SessionId, request: u64, low: u64) -> RequestCheck {

@@ -188,8 +188,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match state {
             KeyState::Committed(replies) => Some(replies.into_answer()),
             KeyState::Begun(latest) | KeyState::Claimed(latest) => {
-                let may_commit = latest == id;
-                (!may_commit).then_some(Answer::Superseded)
+                (latest != id).then_some(Answer::Superseded)
             }
         }
     }

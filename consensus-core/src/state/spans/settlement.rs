@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Counters, Layout, Ownership, Phase, Span, SpanMap, Step};
+use super::{Layout, Ownership, Phase, Span, SpanMap};
 use crate::base::sorted;
 
 /// What a copy owns in the new cluster.
@@ -89,19 +89,6 @@ fn winners(copies: &[Option<Ownership>]) -> SpanMap<Option<usize>> {
         winners.set(&claim.span, claim.owner);
     }
     winners
-}
-
-impl Ownership {
-    /// Does what [`Self::after_entry`] does, for an entry with this step.
-    pub(crate) fn after_logged_step(known: Option<Self>, step: Step) -> Option<Self> {
-        let mut known = known.unwrap_or_else(|| Self::before(&step));
-        // Only the data shows when a sweep ends, so here it counts as ended.
-        if matches!(known.phase, Phase::Sweeping(_)) {
-            known.phase = Phase::Idle;
-        }
-        let changed = known.after(&step, Counters::default());
-        Some(changed.unwrap_or(known))
-    }
 }
 
 impl Settlement {
