@@ -6,14 +6,15 @@ use std::{
 };
 
 use consensus_core::{
-    Address, Decided, Input, NodeId, Ticket, Time,
+    Address, Decided, Input, NodeId, Time,
     atomic_commit::{Control, DECIDED, Decision, VOTE_REQUESTED, Vote, three_phase::Termination},
     codec::Decode,
 };
 
 use crate::{
     host::{Event, Host},
-    protocol::{Letter, Protocol, Setup, id},
+    protocol::{Protocol, Setup, id},
+    states::Letter,
 };
 
 /// How much time passes between two ticks.
@@ -138,9 +139,7 @@ impl<P: Protocol> Cluster<P> {
     pub(crate) fn begin(&mut self) {
         let to = Address { node: id(self.setup.coordinator), seat: P::BEGINS };
         let place = self.place(to).expect("the coordinator has this role");
-        let transaction = self.setup.transaction();
-        let begin = Control::Begin { ticket: Ticket(1), transaction };
-        self.step(place, Input::Control(begin), usize::MAX);
+        self.step(place, self.setup.begin(), usize::MAX);
     }
 
     /// Lets the participant of a node vote.

@@ -17,8 +17,9 @@ use consensus_core::{
 
 use crate::{
     cluster::Cluster,
-    protocol::{Letter, Protocol, Setup, id, members},
+    protocol::{Protocol, Setup, id, members},
     random::{Random, Simulated},
+    states::Letter,
 };
 
 /// Compiles if actors can host the process.

@@ -23,5 +23,7 @@ mod schedules;
 mod search;
 #[path = "../it/seeds.rs"]
 mod seeds;
+#[path = "../exhaustive_paxos/states.rs"]
+mod states;
 mod three_phase;
 mod transactions;

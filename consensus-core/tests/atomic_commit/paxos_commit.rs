@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_core::{
-    Input, Ticket, Time,
+    Input, Time,
     atomic_commit::{
         Control, Decision, Vote,
         paxos_commit::{ACCEPTOR, Accepted, LEADER, Message, PARTICIPANT, Role, Votes},
@@ -51,9 +51,7 @@ fn vote(vote: Vote) -> Input<Role> {
 /// Returns the leader of the first node, which has begun the transaction.
 fn coordinator() -> Host<Role> {
     let mut leader = Host::new(id(1), LEADER, &setup());
-    let ticket = Ticket(1);
-    let transaction = setup().transaction();
-    let sent = leader.sent(Time::ZERO, Input::Control(Control::Begin { ticket, transaction }));
+    let sent = leader.sent(Time::ZERO, setup().begin());
     assert_eq!(sent.concat().len(), 2, "it asks both participants");
     leader
 }

@@ -3,7 +3,7 @@
 use std::{fmt::Debug, hash::Hasher, time::Duration};
 
 use consensus_core::{
-    Address, Members, NodeId, RoleId,
+    Input, Members, NodeId, RoleId, Ticket,
     atomic_commit::{
         Control, Decision, Transaction, Vote,
         paxos_commit::{self, LEADER},
@@ -18,14 +18,6 @@ use crate::active_bug;
 
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
-
-/// A message in flight.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Letter<M> {
-    pub(crate) from: NodeId,
-    pub(crate) to: Address,
-    pub(crate) message: M,
-}
 
 /// The nodes of a cluster, and what they run.
 #[derive(Clone, Debug)]
@@ -42,6 +34,11 @@ impl Setup {
     pub(crate) fn transaction(&self) -> Transaction {
         let transaction = Transaction::new(id(self.coordinator), members(&self.participants));
         transaction.expect("there are participants")
+    }
+
+    /// Returns the input that begins the transaction.
+    pub(crate) fn begin<P: Protocol>(&self) -> Input<P> {
+        Input::Control(Control::Begin { ticket: Ticket(1), transaction: self.transaction() })
     }
 
     /// Returns how many acceptors, or participants if there are none, are a majority.

@@ -1,7 +1,7 @@
 //! The rules of three-phase commit, each with a single role, and what a transaction costs.
 
 use consensus_core::{
-    Input, Ticket, Time,
+    Input, Time,
     atomic_commit::{
         Control, Decision, Vote,
         three_phase::{COORDINATOR, Message, PARTICIPANT, Role, State, Termination},
@@ -42,9 +42,7 @@ fn vote(vote: Vote) -> Input<Role> {
 /// Returns the first coordinator, which has asked for the votes.
 fn coordinator() -> Host<Role> {
     let mut coordinator = Host::new(id(1), COORDINATOR, &setup());
-    let ticket = Ticket(1);
-    let transaction = setup().transaction();
-    let sent = coordinator.sent(Time::ZERO, Input::Control(Control::Begin { ticket, transaction }));
+    let sent = coordinator.sent(Time::ZERO, setup().begin());
     assert_eq!(sent.concat().len(), 3, "it asks all participants");
     coordinator
 }

@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, hash::Hasher};
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Members, NodeId, Process, RoleId, Time,
+    GroupId, Members, Process, RoleId, Time,
     paxos::{ACCEPTOR, Ballot, Config, Message, Mutant, PROPOSER, Role},
 };
 
-use crate::search::{Found, Part, Party, Scene, Search};
+use crate::search::{self, Found, Part, Party, id};
 
 const ACCEPTORS: u64 = 3;
 
@@ -52,10 +52,6 @@ impl Party for Role {
     }
 }
 
-fn id(node: u64) -> NodeId {
-    NodeId::new(node).expect("it is positive")
-}
-
 fn part(node: u64, seat: RoleId, ticks: u32, bug: Option<Mutant>) -> Part<Role> {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
     let mut builder = Config::builder(id(node), GroupId(1), acceptors);
@@ -74,14 +70,15 @@ const TWO_PROPOSERS: &Proposers = &[(b"x", 1), (b"y", 0)];
 const THREE_PROPOSERS: &Proposers = &[(b"x", 0), (b"y", 0), (b"z", 0)];
 
 fn explore(proposers: &Proposers, bug: Option<Mutant>) -> Found {
-    let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();
-    let mut scene = Scene { proposers: Vec::new(), acceptors, letters: Vec::new() };
+    let mut parts = Vec::new();
+    let mut letters = Vec::new();
     for (node, &(value, again)) in (1..).zip(proposers) {
         let mut proposer = part(node, PROPOSER, again, bug);
-        scene.letters.extend(proposer.submit(value));
-        scene.proposers.push(proposer);
+        letters.extend(proposer.submit(value));
+        parts.push(proposer);
     }
-    Search::explore(scene)
+    parts.extend((1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)));
+    search::explore(parts, letters)
 }
 
 /// Checks that no order chooses two values, and that each proposer's value is chosen in some order.

@@ -11,14 +11,14 @@ use std::{collections::BTreeSet, hash::Hasher};
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Input, Members, NodeId, Process, RoleId, Ticket, Time,
+    GroupId, Input, Members, Process, RoleId, Ticket, Time,
     fast_paxos::{
         ACCEPTOR, Config, Control, Kind, Message, Mutant, PROPOSER, Quorums, Role, Round,
     },
     paxos,
 };
 
-use crate::search::{Found, Part, Party, Scene, Search};
+use crate::search::{self, Found, Part, Party, id};
 
 const ACCEPTORS: u64 = 4;
 const PREPARE: usize = 3;
@@ -65,10 +65,6 @@ impl Party for Role {
     }
 }
 
-fn id(node: u64) -> NodeId {
-    NodeId::new(node).expect("it is positive")
-}
-
 fn part(node: u64, seat: RoleId, ticks: u32, bug: Option<Mutant>) -> Part<Role> {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
     let classic = paxos::Quorums::new(&acceptors, PREPARE, ACCEPT).expect("they meet");
@@ -87,13 +83,13 @@ fn part(node: u64, seat: RoleId, ticks: u32, bug: Option<Mutant>) -> Part<Role> 
 fn explore(takes_over: bool, bug: Option<Mutant>) -> Found {
     let mut first = part(1, PROPOSER, 1, bug);
     let mut second = part(2, PROPOSER, 0, bug);
-    let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();
+    let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug));
     let mut letters = first.submit(b"x");
     letters.extend(second.submit(b"y"));
     if takes_over {
         letters.extend(second.step(Input::Control(Control::Read(vec![Ticket(2)]))));
     }
-    Search::explore(Scene { proposers: vec![first, second], acceptors, letters })
+    search::explore([first, second].into_iter().chain(acceptors).collect(), letters)
 }
 
 // Goal: in whatever order the messages of two fast and two classic rounds arrive (one of each in

@@ -3,7 +3,7 @@
 //!
 //! Proposers, coordinators and acceptors are run as a host runs them, with disks that write at
 //! once. A message that was sent may arrive at any time, repeatedly, or never. So messages are
-//! never removed from the network (`search.rs`). The participants of each protocol are in
+//! never removed from the network (`states.rs`). The participants of each protocol are in
 //! `basic.rs` and `fast.rs`.
 //!
 //! Limits: clients submit their values at the beginning, and the number of times that each proposer
@@ -19,3 +19,4 @@
 mod basic;
 mod fast;
 mod search;
+mod states;
