@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Outcome, StateMachine, SubmitError, Time, WallTime,
+    GroupId, Outcome, StateMachine, SubmitError, Time, WallTime,
     client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Request, RetryTimes, Terms},
-    codec::Encode,
     replica::{
         BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, Body, Envelope,
-        GroupCommand, REPLY_BYTES_MAX, Rejection, Replica, Reply, SESSION_WINDOW, Versions,
+        REPLY_BYTES_MAX, Rejection, Replica, SESSION_WINDOW, Versions,
     },
 };
 use rand_chacha::{
@@ -22,7 +21,7 @@ use crate::{
     bug,
     driver::{DEADLINE, PAUSE, RETRY_AFTER},
     keys::Pages,
-    kv::{self, Command, Kv},
+    kv::{self, Command, Kv, apply},
     runner::id,
 };
 
@@ -32,21 +31,16 @@ fn add(by: u64) -> Bytes {
     kv::encode(&Command::Add { key: "sum".to_owned(), by })
 }
 
-fn apply(replica: &mut Replica<impl StateMachine>, entry: Bytes) -> Option<Reply> {
-    replica.apply(&Decided { index: replica.applied().next(), command: Some(entry), ticket: None })
-}
-
 /// Returns an entry with a key that no earlier entry of the replica has.
 fn entry(replica: &Replica<impl StateMachine>, command: Bytes) -> Bytes {
-    let key = replica.applied().to_string().into();
-    kv::envelope(NOON, Body::Keyed { key, digest: 0, command })
+    kv::entry(replica.applied(), NOON, command)
 }
 
 fn replica<S: StateMachine>(framework: u32) -> Replica<S> {
     let mut replica = bug::replica(Replica::new(GroupId(3)));
     let mut to = Versions::FIRST;
     to.framework = framework;
-    let raise = entry(&replica, GroupCommand::Raise { to, fields: Vec::new() }.encoded().into());
+    let raise = entry(&replica, kv::raise(to));
     assert!(matches!(apply(&mut replica, raise), Some(Ok(_))));
     replica
 }

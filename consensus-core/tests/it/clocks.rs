@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_core::{
-    Decided, GroupId, Members, Membership, NodeId, Time, WallTime,
+    GroupId, Members, Membership, Time, WallTime,
     codec::Encode,
     replica::{
         Body, ClockReading, GroupCommand, Replica, RequestId, SETTLED, SessionId, VoterClocks,
@@ -17,17 +17,14 @@ use rand_chacha::{
 use crate::{
     bug,
     kv::{self, Command, Kv},
+    runner::id,
 };
 
 const NOON: u64 = 1_700_000_000_000;
 const DAY: i64 = 24 * 60 * 60 * 1_000;
 
-fn node(number: u64) -> NodeId {
-    NodeId::new(number).expect("positive")
-}
-
 fn voters(count: u64) -> Membership {
-    Members::new((1..=count).map(node)).expect("somebody votes").into()
+    Members::new((1..=count).map(id)).expect("somebody votes").into()
 }
 
 fn after(milliseconds: u64) -> Time {
@@ -51,8 +48,8 @@ fn right(now: u64) -> ClockReading {
 /// Returns the clocks of these voters as node 1 knows them, after peers have reported how many ms
 /// their clocks are ahead.
 fn clocks(membership: &Membership, said: &[(u64, i64)]) -> VoterClocks {
-    let mut clocks = bug::clocks(VoterClocks::new(node(1)));
-    let said = said.iter().map(|(peer, ahead)| (node(*peer), shown(0, *ahead, *ahead), after(0)));
+    let mut clocks = bug::clocks(VoterClocks::new(id(1)));
+    let said = said.iter().map(|(peer, ahead)| (id(*peer), shown(0, *ahead, *ahead), after(0)));
     clocks.update(membership, said);
     clocks
 }
@@ -84,8 +81,8 @@ fn voter_without_reading_counts_as_the_slowest() {
 // clock.
 #[test]
 fn only_clocks_of_voters_count() {
-    let mut learner = VoterClocks::new(node(9));
-    let said = [(2, 0), (3, 7)].map(|(peer, ahead)| (node(peer), shown(0, ahead, ahead), after(0)));
+    let mut learner = VoterClocks::new(id(9));
+    let said = [(2, 0), (3, 7)].map(|(peer, ahead)| (id(peer), shown(0, ahead, ahead), after(0)));
     learner.update(&voters(3), said);
     assert_eq!(learner.stamp(after(5), shown(5, DAY, DAY), WallTime(0)), wall(5, 0));
     learner.update(&Membership::default(), said);
@@ -131,8 +128,7 @@ pub(crate) fn corrected_clocks_let_nothing_expire() {
     let mut clocks = clocks(&voters(1), &[]);
     let mut replica = bug::replica(Replica::<Kv>::new(GroupId(1)));
     let mut apply = |envelope| {
-        let index = replica.applied().next();
-        let reply = replica.apply(&Decided { index, command: Some(envelope), ticket: None });
+        let reply = kv::apply(&mut replica, envelope);
         (reply.expect("a command has a reply"), replica.now())
     };
     let add = Command::Add { key: "a".into(), by: 1 };
@@ -195,7 +191,7 @@ pub(crate) fn time_never_passes_a_majority_of_clocks() {
         let make = |number| Clock {
             at_start: 0,
             ahead: 0,
-            knows: bug::clocks(VoterClocks::new(node(number))),
+            knows: bug::clocks(VoterClocks::new(id(number))),
         };
         let mut nodes: Vec<Clock> = (1..=count).map(make).collect();
         let mut said = vec![None; nodes.len()];
@@ -220,7 +216,7 @@ pub(crate) fn time_never_passes_a_majority_of_clocks() {
             now += 50;
             let leader = below(count) as usize;
             let heard = said.iter().zip(1..).filter_map(|(said, number)| {
-                said.map(|(reading, came)| (node(number), reading, came))
+                said.map(|(reading, came)| (id(number), reading, came))
             });
             let leading = &mut nodes[leader];
             leading.knows.update(&voters(count), heard);

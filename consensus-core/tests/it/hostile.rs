@@ -365,18 +365,12 @@ fn impossible_entries_are_refused() {
     }
 }
 
-fn encoded(value: &impl Encode) -> Bytes {
-    let mut bytes = Vec::new();
-    value.encode(&mut bytes);
-    bytes.into()
-}
-
 /// Decodes bytes as each type, and returns how many types accept them. A decoded value must encode
 /// to the same bytes.
 fn decode_as_anything(bytes: &Bytes) -> u64 {
     fn decode<T: Decode + Encode>(bytes: &Bytes) -> u64 {
         let Ok(value) = T::decode_all(bytes.clone()) else { return 0 };
-        assert_eq!(&encoded(&value), bytes, "what was read is written the same");
+        assert_eq!(value.encoded(), *bytes, "what was read is written the same");
         1
     }
     decode::<Message>(bytes)
@@ -426,7 +420,7 @@ fn no_bytes_panic_a_decoder() {
 
         let term = Term(number(&mut rng));
         let message = message(&mut rng, term);
-        let mut bytes = encoded(&message).to_vec();
+        let mut bytes = message.encoded();
         assert_eq!(Message::decode_all(bytes.clone().into()), Ok(message));
         match rng.next_u64() % 3 {
             0 => bytes.truncate((rng.next_u64() % bytes.len() as u64) as usize),
@@ -456,12 +450,12 @@ fn entry_count_larger_than_the_bytes_is_refused() {
 #[test]
 fn invalid_bytes_are_refused_with_a_reason() {
     let vote = Message::VoteReply { term: Term(1), granted: true };
-    let mut bytes = encoded(&vote).to_vec();
+    let mut bytes = vote.encoded();
     bytes.push(7);
     assert_eq!(Message::decode_all(bytes.into()), Err(DecodeError::Trailing));
     let unknown = DecodeError::UnknownTag { what: "Raft message", tag: 99 };
     assert_eq!(Message::decode_all(vec![99; 9].into()), Err(unknown));
-    let mut flag = encoded(&vote).to_vec();
+    let mut flag = vote.encoded();
     flag[9] = 2;
     assert_eq!(Message::decode_all(flag.into()), Err(DecodeError::Invalid("flag")));
 }

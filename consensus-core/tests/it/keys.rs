@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Decided, GroupId, Index, Interface, Members, StateMachine, WallTime,
+    Cx, GroupId, Interface, Members, StateMachine, WallTime,
     codec::{Decode, Encode},
     releases::{Duty, Release, Releases},
     replica::{
@@ -72,15 +72,12 @@ impl StateMachine for Orders {
 /// Returns a replica of a group that was raised to the framework version of this build.
 fn raised() -> Replica<Pages> {
     let mut replica = bug::replica(Replica::new(GroupId(3)));
-    let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
-    apply(&mut replica, "", NOON, raise.encoded().into()).expect("it is raised");
+    apply(&mut replica, "", NOON, kv::raise(Versions::known(1))).expect("it is raised");
     replica
 }
 
 fn apply(replica: &mut Replica<Pages>, key: &str, at: WallTime, command: Bytes) -> Reply {
-    let entry = Some(entry(key, at, command));
-    let decided = Decided { index: replica.applied().next(), command: entry, ticket: None };
-    replica.apply(&decided).expect("a command has a reply")
+    kv::apply(replica, entry(key, at, command)).expect("a command has a reply")
 }
 
 fn entry(key: &str, at: WallTime, command: Bytes) -> Bytes {
@@ -149,8 +146,7 @@ fn new_key_is_refused_when_the_table_is_full() {
 fn new_key_of_the_state_is_refused_at_the_limit() {
     let mut replica = Replica::<Orders>::new(GroupId(3));
     let order = |key: u64, at| entry("", at, kv::encode(&key));
-    let decided = Decided { index: Index(1), command: Some(order(1, NOON)), ticket: None };
-    assert!(replica.apply(&decided).is_some_and(|reply| reply.is_ok()));
+    assert!(kv::apply(&mut replica, order(1, NOON)).is_some_and(|reply| reply.is_ok()));
     assert!(replica.lacks_room_for_key(&order(2, NOON), 1));
     assert!(!replica.lacks_room_for_key(&order(2, NOON), 2));
     assert!(!replica.lacks_room_for_key(&order(1, NOON), 1), "it is known");
@@ -166,8 +162,7 @@ fn quoted_key_equals_the_unquoted_one() {
     let first = write(&mut replica, r#""a""#, 3);
     assert!(write(&mut replica, "a", 4).is_ok(), "another key to the first release");
     assert_eq!(write(&mut replica, r#""b""#, 5).map(|reply| reply.len()), Ok(6));
-    let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
-    apply(&mut replica, "", NOON, raise.encoded().into()).expect("it is raised");
+    apply(&mut replica, "", NOON, kv::raise(Versions::known(1))).expect("it is raised");
     assert_eq!(write(&mut replica, "b", 5).map(|reply| reply.len()), Ok(6));
     assert_eq!(write(&mut replica, r#""b""#, 5).map(|reply| reply.len()), Ok(6));
     assert_ne!(write(&mut replica, r#""a""#, 4), first);
@@ -209,19 +204,9 @@ pub(crate) fn new_entries_need_all_members() {
         let mut replica = bug::replica(Replica::<Pages>::new(GroupId(3)));
         let mut to = Versions::known(1);
         to.framework = 4;
-        apply(
-            &mut replica,
-            "",
-            NOON,
-            GroupCommand::Raise { to, fields: Vec::new() }.encoded().into(),
-        )
-        .unwrap();
+        apply(&mut replica, "", NOON, kv::raise(to)).unwrap();
         assert!(replica.check(&entry("k", NOON, command.clone())).is_err());
-        let reply = replica.apply(&Decided {
-            index: Index(2),
-            command: Some(entry("k", NOON, command)),
-            ticket: None,
-        });
+        let reply = kv::apply(&mut replica, entry("k", NOON, command));
         assert!(reply.is_none_or(|reply| reply.is_err()));
     }
 }

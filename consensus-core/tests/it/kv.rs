@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, fmt};
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Interface, Key, StateMachine, WallTime,
+    Cx, Decided, Interface, Key, StateMachine, WallTime,
     codec::{Decode, Encode},
-    replica::{Body, Envelope},
+    replica::{Body, Envelope, GroupCommand, Replica, Reply, Versions},
 };
 use rand_chacha::rand_core::Rng;
 use serde::{Deserialize, Serialize};
@@ -147,14 +147,37 @@ pub(crate) fn keyed(key: &str, at: WallTime, command: &Command) -> Bytes {
     envelope(at, Body::Keyed { key, digest, command })
 }
 
+/// Encodes a log entry under `key`, without a digest of its command.
+pub(crate) fn entry(key: impl ToString, at: WallTime, command: impl Into<Bytes>) -> Bytes {
+    envelope(at, Body::Keyed { key: key.to_string().into(), digest: 0, command: command.into() })
+}
+
 /// Encodes an envelope.
 pub(crate) fn envelope(at: WallTime, body: Body) -> Bytes {
-    let mut bytes = Vec::new();
     let envelope = Envelope { at, body };
-    envelope.encode(&mut bytes);
-    let bytes = Bytes::from(bytes);
+    let bytes = Bytes::from(envelope.encoded());
     assert_eq!(Envelope::decode_all(bytes.clone()), Ok(envelope), "envelopes survive the wire");
     bytes
+}
+
+/// Encodes the command that raises a group to these versions.
+pub(crate) fn raise(to: Versions) -> Bytes {
+    GroupCommand::Raise { to, fields: Vec::new() }.encoded().into()
+}
+
+/// Applies an entry at the next index. Returns `None` if the replica has stopped.
+pub(crate) fn apply(replica: &mut Replica<impl StateMachine>, entry: Bytes) -> Option<Reply> {
+    replica.apply(&Decided { index: replica.applied().next(), command: Some(entry), ticket: None })
+}
+
+/// Applies a command under a key that no earlier entry of the replica has.
+pub(crate) fn apply_command(
+    replica: &mut Replica<impl StateMachine>,
+    at: WallTime,
+    command: impl Into<Bytes>,
+) -> Reply {
+    let entry = entry(replica.applied().next(), at, command);
+    apply(replica, entry).expect("a command has a reply")
 }
 
 /// Returns the contents of an encoded envelope, for traces.

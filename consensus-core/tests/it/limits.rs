@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Decided, GroupId, Index, Interface, Outcome, StateMachine, WallTime,
-    codec::Encode,
+    Cx, GroupId, Index, Interface, Outcome, StateMachine, WallTime,
     replica::{Body, Envelope, REPLY_BYTES_MAX, Rejection, Replica, Reply},
 };
 use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::kv;
 
 /// Replies with as many bytes as requested.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -41,21 +42,12 @@ impl StateMachine for Echo {
     }
 }
 
-fn encoded(length: usize) -> Bytes {
-    rmp_serde::to_vec_named(&length).expect("a number encodes").into()
-}
-
 fn envelope(at: WallTime, command: Bytes) -> Bytes {
-    let mut bytes = Vec::new();
-    let key = command.clone();
-    Envelope { at, body: Body::Keyed { key, digest: 0, command } }.encode(&mut bytes);
-    bytes.into()
+    kv::envelope(at, Body::Keyed { key: command.clone(), digest: 0, command })
 }
 
 fn apply(replica: &mut Replica<Echo>, length: usize) -> Reply {
-    let command = Some(envelope(WallTime(1), encoded(length)));
-    let decided = Decided { index: replica.applied().next(), command, ticket: None };
-    replica.apply(&decided).expect("a command has a reply")
+    kv::apply(replica, envelope(WallTime(1), kv::encode(&length))).expect("a command has a reply")
 }
 
 // Goal: if decoding a command panics, that is the outcome of this command. The replica continues.
@@ -63,7 +55,7 @@ fn apply(replica: &mut Replica<Echo>, length: usize) -> Reply {
 fn panic_in_decoding_is_the_result_of_the_command() {
     let mut replica = Replica::<Echo>::new(GroupId(1));
     assert_eq!(apply(&mut replica, 0), Err(Rejection::Panicked));
-    assert_eq!(replica.query(&encoded(0)), Err(Rejection::Panicked));
+    assert_eq!(replica.query(&kv::encode(&0_usize)), Err(Rejection::Panicked));
     assert!(apply(&mut replica, 1).is_ok());
     assert_eq!(replica.applied(), Index(2));
 }
@@ -74,7 +66,7 @@ fn panic_in_decoding_is_the_result_of_the_command() {
 fn long_reply_is_refused() {
     let mut replica = Replica::<Echo>::new(GroupId(1));
     assert_eq!(apply(&mut replica, REPLY_BYTES_MAX), Err(Rejection::ReplyTooLarge));
-    assert_eq!(replica.query(&encoded(REPLY_BYTES_MAX)), Err(Rejection::ReplyTooLarge));
+    assert_eq!(replica.query(&kv::encode(&REPLY_BYTES_MAX)), Err(Rejection::ReplyTooLarge));
     assert_eq!(Rejection::ReplyTooLarge.outcome(), Outcome::Applied);
     assert!(apply(&mut replica, REPLY_BYTES_MAX - 5).is_ok());
 }
@@ -84,9 +76,9 @@ fn long_reply_is_refused() {
 #[test]
 fn time_later_than_the_leaders_is_replaced() {
     let noon = WallTime(43_200_000);
-    let fast = envelope(WallTime(u64::MAX), encoded(7));
-    assert_eq!(Envelope::no_later_than(fast, noon), envelope(noon, encoded(7)));
-    let slow = envelope(WallTime(5), encoded(7));
+    let fast = envelope(WallTime(u64::MAX), kv::encode(&7_usize));
+    assert_eq!(Envelope::no_later_than(fast, noon), envelope(noon, kv::encode(&7_usize)));
+    let slow = envelope(WallTime(5), kv::encode(&7_usize));
     assert_eq!(Envelope::no_later_than(slow.clone(), noon), slow);
     for length in 0..10 {
         let short = Bytes::from(vec![0xff; length]);

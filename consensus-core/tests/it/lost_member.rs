@@ -7,9 +7,8 @@ use std::{collections::VecDeque, time::Duration};
 
 use consensus_core::{
     Decided, GroupId, Index, Members, Membership, NodeId, Submission, Ticket, Time, WallTime,
-    codec::Encode,
     releases::Release,
-    replica::{Body, ClockReading, GroupCommand, Program, Replica, Versions},
+    replica::{ClockReading, Program, Replica, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::Store,
     snapshot::Cut,
@@ -81,9 +80,7 @@ impl Survivors {
 
         let mut to = Versions::known(1);
         to.framework -= 1;
-        let command = GroupCommand::Raise { to, fields: Vec::new() }.encoded().into();
-        let entry = kv::envelope(NOON, Body::Keyed { key: "raise".into(), digest: 0, command });
-        survivors.commit(&entry, None);
+        survivors.commit(&kv::entry("raise", NOON, kv::raise(to)), None);
 
         let release =
             |node, program| Input::PeerRelease(id(node), Release::of::<Store>(program).into());

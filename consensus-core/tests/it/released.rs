@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt::Debug, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Change, GroupId, Index, Members, Membership, NodeId, ReadLevel, RoleId, SubmitError, Token,
+    Change, GroupId, Index, Members, Membership, ReadLevel, RoleId, SubmitError, Token,
     TransferError, WallTime,
     client::{Admin, Answered, Attempt, Attempted, ClusterInfo, Failure, Request, Response},
     codec::{Decode, Encode},
@@ -21,19 +21,18 @@ use consensus_core::{
     snapshot::{Cut, SnapshotId},
 };
 
-use crate::kv::{self, Command, Kv};
+use crate::{
+    kv::{self, Command, Kv},
+    runner::id,
+};
 
 const GROUP: GroupId = GroupId(7);
 const INDEX: Index = Index(1_000);
 const TERM: Term = Term(9);
 
-fn node(number: u64) -> NodeId {
-    NodeId::new(number).expect("tests use positive ids")
-}
-
 fn membership() -> Membership {
-    let members = Members::new([node(1), node(2), node(3)]).expect("there are members");
-    Membership::from(members).with_contact(node(2), "127.0.0.1:4802").with_witness(node(3))
+    let members = Members::new([id(1), id(2), id(3)]).expect("there are members");
+    Membership::from(members).with_contact(id(2), "127.0.0.1:4802").with_witness(id(3))
 }
 
 /// The encodings by name. Each one must read back as the value that was written.
@@ -108,7 +107,7 @@ fn of_raft(all: &mut Encodings) {
     }
     let cut = Cut { index: INDEX, term: 8, membership: membership() };
     let records = [
-        ("vote", raft::Record::Vote { term, voted_for: Some(node(2)) }),
+        ("vote", raft::Record::Vote { term, voted_for: Some(id(2)) }),
         ("append", raft::Record::Append { after: INDEX, entries }),
         ("snapshot", raft::Record::Snapshot { cut, replaces: true }),
     ];
@@ -119,7 +118,7 @@ fn of_raft(all: &mut Encodings) {
 
 fn of_multi_paxos(all: &mut Encodings) {
     use multi_paxos::{ACCEPTOR, Ballot, LEARNER, Message, PROPOSER, Record as Of, Value, Vote};
-    let ballot = Ballot { era: Index(4), round: Round(3), node: node(2) };
+    let ballot = Ballot { era: Index(4), round: Round(3), node: id(2) };
     let value = Value::Command(Bytes::from_static(b"command"));
     let values = || vec![Value::NoOp, value.clone(), Value::Membership(membership())].into();
     let first = INDEX;
@@ -184,8 +183,8 @@ fn of_clients(all: &mut Encodings) {
         ("lease", query(ReadLevel::Lease)),
         ("stale", query(ReadLevel::Stale { max_lag: Duration::from_secs(1) })),
         ("after", query(ReadLevel::After { index: INDEX })),
-        ("transfer", Request::Admin(Admin::Transfer { to: Some(node(2)) })),
-        ("change", Request::Admin(Admin::Change(Change::Remove { node: node(2) }))),
+        ("transfer", Request::Admin(Admin::Transfer { to: Some(id(2)) })),
+        ("change", Request::Admin(Admin::Change(Change::Remove { node: id(2) }))),
     ];
     for (name, request) in requests {
         let attempted = Attempted { attempt: Attempt(33), request };
@@ -195,12 +194,12 @@ fn of_clients(all: &mut Encodings) {
     let responses = [
         ("reply", Ok(Answered { reply: command.clone(), index: None })),
         ("reply at", Ok(Answered { reply: command, index: Some(INDEX) })),
-        ("not leader", refused(SubmitError::NotLeader { leader: Some(node(2)) })),
+        ("not leader", refused(SubmitError::NotLeader { leader: Some(id(2)) })),
         ("no state", refused(SubmitError::NoState { leader: None })),
         ("busy", refused(SubmitError::Busy { limit: 8 })),
         ("storage full", refused(SubmitError::StorageFull)),
         ("leadership lost", refused(SubmitError::LeadershipLost)),
-        ("transferring", refused(SubmitError::Transferring { to: node(2) })),
+        ("transferring", refused(SubmitError::Transferring { to: id(2) })),
         ("no follower", refused(TransferError::NoFollower.into())),
         ("too stale", refused(SubmitError::TooStale { age: Some(Duration::from_secs(3)) })),
         ("no leases", refused(SubmitError::NoLeases)),
@@ -211,8 +210,8 @@ fn of_clients(all: &mut Encodings) {
     for (name, result) in responses {
         all.add(&format!("response: {name}"), &Response { attempt: Attempt(33), result });
     }
-    let members = [(node(1), "127.0.0.1:4801".to_owned())].into();
-    all.add("whereabouts", &ClusterInfo { leader: Some(node(1)), members });
+    let members = [(id(1), "127.0.0.1:4801".to_owned())].into();
+    all.add("whereabouts", &ClusterInfo { leader: Some(id(1)), members });
 }
 
 /// Returns a replica that has applied an entry of each kind.
@@ -232,10 +231,8 @@ fn replica() -> Replica<Kv> {
         kv::envelope(at, request(2, kv::encode(&Command::Panic { key: "b".into() }))),
         kv::keyed("order-17", at, &Command::Put { key: "c".into(), value: 7 }),
     ];
-    for (index, entry) in (1..).zip(entries) {
-        let decided =
-            consensus_core::Decided { index: Index(index), command: Some(entry), ticket: None };
-        replica.apply(&decided);
+    for entry in entries {
+        kv::apply(&mut replica, entry);
     }
     replica
 }

@@ -7,7 +7,7 @@ use consensus_core::{
     Decided, GroupId, Index, Members, Membership, NodeId, WallTime,
     codec::Encode,
     releases::{Duty, NotAdmitted, Release, Releases},
-    replica::{Body, GroupCommand, Program, Replica, Reply, StopReason, Versions},
+    replica::{GroupCommand, Program, Replica, Reply, StopReason, Versions},
     sim::{Change, Store},
 };
 
@@ -46,14 +46,8 @@ fn raise(program: u32) -> Bytes {
     GroupCommand::Raise { to: Versions::known(program), fields }.encoded().into()
 }
 
-/// Makes an entry with a command, under its own key.
-fn entry(index: Index, command: Bytes) -> Bytes {
-    let key = Bytes::from(index.to_string());
-    kv::envelope(NOON, Body::Keyed { key, digest: 0, command })
-}
-
 fn decided(index: Index, command: Bytes) -> Decided {
-    Decided { index, command: Some(entry(index, command)), ticket: None }
+    Decided { index, command: Some(kv::entry(index, NOON, command)), ticket: None }
 }
 
 /// Applies a command at the next index. Returns `None` if the replica has stopped.
@@ -185,7 +179,7 @@ pub(crate) fn group_is_raised_when_all_members_know_the_version() {
     assert_eq!(duty(&[(2, later), (3, former())]), Some(1));
     assert_eq!(duty(&[(2, later), (3, later)]), Some(2));
 
-    let raise = entry(Index(1), raise(2));
+    let raise = kv::entry(Index(1), NOON, raise(2));
     let admit = |others: &[(u64, Program)]| {
         releases(others).admit_commands(&replica, here, || membership.clone(), &raise).is_ok()
     };
@@ -244,8 +238,8 @@ pub(crate) fn command_unknown_to_a_member_is_refused() {
     for program in [Program::of::<Store>(), all] {
         let replica = replica(program);
         let mut releases = releases(&[(2, former()), (3, program)]);
-        let known = entry(Index(1), put("1"));
-        let unknown = entry(Index(1), delete());
+        let known = kv::entry(Index(1), NOON, put("1"));
+        let unknown = kv::entry(Index(1), NOON, delete());
         assert!(releases.accept(&replica, || membership.clone(), &put("1")).is_ok());
         assert!(releases.accept(&replica, || membership.clone(), &delete()).is_err());
         assert!(releases.admit_commands(&replica, here, || membership.clone(), &known).is_ok());

@@ -66,19 +66,9 @@ struct Leader {
     digested_at: Vec<Index>,
 }
 
-fn entry(key: &str, command: Vec<u8>) -> Bytes {
-    kv::envelope(
-        NOON,
-        Body::Keyed { key: key.to_owned().into(), digest: 0, command: command.into() },
-    )
-}
-
 /// Returns an entry that puts `value`, which is also its idempotency key.
 fn put(value: &str) -> Bytes {
-    entry(
-        value,
-        rmp_serde::to_vec_named(&Change::Put { key: "k".into(), value: value.into() }).unwrap(),
-    )
+    kv::entry(value, NOON, kv::encode(&Change::Put { key: "k".into(), value: value.into() }))
 }
 
 fn apply(first: u64, entries: Vec<Option<Bytes>>) -> Input<(), ()> {
@@ -106,8 +96,8 @@ impl Leader {
             is_behind: false,
             digested_at: Vec::new(),
         };
-        let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
-        leader.step(apply(1, vec![Some(entry("raise", raise.encoded())), Some(put("a"))]));
+        let raise = kv::entry("raise", NOON, kv::raise(Versions::known(1)));
+        leader.step(apply(1, vec![Some(raise), Some(put("a"))]));
         leader.step(Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(1)) }]));
         leader
     }
@@ -213,14 +203,11 @@ pub(crate) fn new_keys_are_refused_at_the_limit() {
 // Goal: a replica serves while one peer has another state, and stops when a majority has.
 #[test]
 pub(crate) fn diverged_replica_serves_nothing() {
-    let report = |state: u8| {
-        Box::new(Report { index: 2, schema: 0, digest: StateDigest::of(&state).unwrap() })
-    };
     let mut leader = Leader::new();
-    leader.step(Input::DigestComputed(Some(report(1))));
-    leader.step(Input::PeerDigest(id(2), report(2)));
+    leader.step(Input::DigestComputed(Some(report(2, 1))));
+    leader.step(Input::PeerDigest(id(2), report(2, 2)));
     assert_eq!(leader.get(), value("a"));
-    leader.step(Input::PeerDigest(id(3), report(2)));
+    leader.step(Input::PeerDigest(id(3), report(2, 2)));
     let refused = [Err(Failure::Refused(SubmitError::NotLeader { leader: None }))];
     assert_eq!(leader.get(), refused);
     assert_eq!(leader.put("b"), refused);
@@ -232,8 +219,8 @@ fn restored_replica_knows_which_entries_are_skipped() {
     let mut leader = Leader::new();
     let saved = leader.server.replica().copy();
     leader.begin_restore();
-    let skip = entry("skip", GroupCommand::PassOver { index: Index(3) }.encoded());
-    leader.step(apply(3, vec![Some(entry("unreadable", vec![0])), Some(skip)]));
+    let skip = kv::entry("skip", NOON, GroupCommand::PassOver { index: Index(3) }.encoded());
+    leader.step(apply(3, vec![Some(kv::entry("unreadable", NOON, vec![0])), Some(skip)]));
     leader.step(Input::Restored(Ok(saved)));
     assert_eq!(leader.server.replica().applied(), Index(4));
 }
@@ -244,7 +231,7 @@ fn snapshot_ends_a_stop() {
     let mut node = Leader::new();
     let saved = node.server.replica().copy();
     node.step(Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(2)) }]));
-    node.step(apply(3, vec![Some(entry("unreadable", vec![0]))]));
+    node.step(apply(3, vec![Some(kv::entry("unreadable", NOON, vec![0]))]));
     node.step(apply(4, vec![None; 1 << 18]));
     assert!(node.is_behind && node.server.releases().own().is_stopped());
     node.begin_restore();
@@ -319,7 +306,7 @@ fn digest_waits_for_the_receipt() {
 
 fn piece(after: u64, bytes: Bytes, is_last: bool) -> Option<Bytes> {
     let step = RepairStep::Piece { after, bytes, is_last };
-    Some(entry(&format!("after {after}"), GroupCommand::Repair(step).encoded()))
+    Some(kv::entry(format!("after {after}"), NOON, GroupCommand::Repair(step).encoded()))
 }
 
 fn encoded_state(leader: &Leader) -> Bytes {
@@ -386,7 +373,7 @@ fn new_group_with_older_peers_is_raised_before_its_first_command() {
     let view = View { is_paused: false, peer: None };
     let older = Release::of::<Store>(Program::of::<Store>());
     let older = Box::new(older.with_framework(Versions::FLOOR.framework));
-    let raise = GroupCommand::Raise { to: older.versions(), fields: Vec::new() };
+    let raise = kv::entry("raise", NOON, kv::raise(older.versions()));
     let mut submits_put = |inputs: Vec<Input<(), ()>>| {
         let mut effects = Vec::new();
         for input in inputs.into_iter().chain([Input::Work { commands: usize::MAX }, Input::Flush])
@@ -407,5 +394,5 @@ fn new_group_with_older_peers_is_raised_before_its_first_command() {
         Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(1)) }]),
         Input::Request((), Attempted { attempt: Attempt(1), request: Request::Propose(put("a")) }),
     ]));
-    assert!(submits_put(vec![apply(1, vec![Some(entry("raise", raise.encoded()))])]));
+    assert!(submits_put(vec![apply(1, vec![Some(raise)])]));
 }

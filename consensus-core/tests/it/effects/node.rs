@@ -10,7 +10,7 @@ use consensus_core::{
     effects::{EffectCommand, EffectQuery, Tables},
     internal::Checks,
     msgpack::read_value,
-    replica::{AnyReplica, Body, ClockReading, GroupCommand, Replica, Reply, Versions},
+    replica::{AnyReplica, ClockReading, GroupCommand, Replica, Reply, Versions},
     server::{
         Config, Delivery, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput,
         Receiver, Server,
@@ -64,9 +64,7 @@ pub(super) struct Node {
 }
 
 pub(super) fn command(key: &str, steps: impl Into<Vec<Step>>) -> Bytes {
-    rmp_serde::to_vec_named(&ForKey(key.into(), Command::Run { steps: steps.into() }))
-        .unwrap()
-        .into()
+    kv::encode(&ForKey(key.into(), Command::Run { steps: steps.into() }))
 }
 
 fn empty(group: GroupId) -> Box<AnyReplica> {
@@ -98,10 +96,7 @@ impl Node {
     }
 
     pub(super) fn raise(&mut self) {
-        self.commit(
-            GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() }.encoded().into(),
-        )
-        .unwrap();
+        self.commit(kv::raise(Versions::known(1))).unwrap();
     }
 
     pub(super) fn route(&mut self, leader: u64) {
@@ -189,10 +184,7 @@ impl Node {
     /// Applies a command that another leader has proposed.
     pub(super) fn commit(&mut self, command: Bytes) -> Reply {
         let index = self.server.replica().applied().next();
-        let entry = kv::envelope(
-            wall(self.now),
-            Body::Keyed { key: index.to_string().into(), digest: 0, command },
-        );
+        let entry = kv::entry(index, wall(self.now), command);
         self.replies.clear();
         self.step(Input::Protocol(vec![ProtocolOutput::Apply(
             vec![Decided { index, command: Some(entry), ticket: None }].into_iter(),

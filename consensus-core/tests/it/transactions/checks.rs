@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Decided, ForKey, GroupId, Index, Interface, Keyed, Members, Membership, Operation,
-    StateMachine,
+    Cx, ForKey, GroupId, Interface, Keyed, Members, Membership, Operation, StateMachine,
     codec::{Decode, Encode},
     releases::{Release, Releases},
-    replica::{Body, GroupCommand, KEY_LIFETIME, Program, Rejection, Replica, Reply, Versions},
+    replica::{GroupCommand, KEY_LIFETIME, Program, Rejection, Replica, Versions},
     transaction::{Answer, Call, LockQueue, TransactionCommand, TransactionKey, TransactionQuery},
 };
 use serde::{Deserialize, Deserializer, Serialize};
@@ -17,8 +16,7 @@ use super::harness::{Account, Command, EXPIRES, Group, ID, NOON, commit, deposit
 use crate::{kv, runner::id};
 
 fn entry(command: TransactionCommand) -> Bytes {
-    let command = GroupCommand::Transaction(command).encoded().into();
-    kv::envelope(NOON, Body::Keyed { key: Bytes::from_static(b"k"), digest: 0, command })
+    kv::entry("k", NOON, GroupCommand::Transaction(command).encoded())
 }
 
 fn prepare(calls: Vec<Call>) -> TransactionCommand {
@@ -49,8 +47,7 @@ fn transactions_need_the_groups_version() {
     let mut replica = Replica::<Keyed<Account>>::new(GroupId(1));
     let entry = entry(prepare(vec![deposit("a", 1)]));
     assert!(replica.check(&entry).is_err());
-    let decided = Decided { index: Index(1), command: Some(entry), ticket: None };
-    assert_eq!(replica.apply(&decided), Some(Err(Rejection::Malformed)));
+    assert_eq!(kv::apply(&mut replica, entry), Some(Err(Rejection::Malformed)));
     assert!(replica.has_finished_all() && !replica.has_locks());
 }
 
@@ -115,18 +112,9 @@ impl StateMachine for Plain {
     }
 }
 
-fn apply(replica: &mut Replica<Plain>, command: impl Into<Bytes>) -> Reply {
-    let index = replica.applied().next();
-    let key = Bytes::from(index.to_string());
-    let command = command.into();
-    let entry = kv::envelope(NOON, Body::Keyed { key, digest: 0, command });
-    replica.apply(&Decided { index, command: Some(entry), ticket: None }).expect("it has a reply")
-}
-
 fn raised() -> Replica<Plain> {
     let mut replica = Replica::new(GroupId(1));
-    let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
-    apply(&mut replica, raise.encoded()).expect("it is raised");
+    kv::apply_command(&mut replica, NOON, kv::raise(Versions::known(1))).expect("it is raised");
     replica
 }
 
@@ -150,7 +138,7 @@ fn changes_are_found_in_any_state() {
         Answer::decode_all(answer) == Ok(Answer::IsUnchanged(true))
     };
     assert!(is_unchanged(&replica));
-    apply(&mut replica, kv::encode(&Change::Set(Number(1)))).expect("it is set");
+    kv::apply_command(&mut replica, NOON, kv::encode(&Change::Set(Number(1)))).expect("it is set");
     assert!(!is_unchanged(&replica));
 }
 
@@ -166,7 +154,7 @@ fn call_that_panics_while_it_is_read_refuses() {
         command: entry(prepare(command.calls().to_vec())),
     };
     LockQueue::default().admit(&replica, None, submission, consensus_core::Time::ZERO);
-    let reply = apply(&mut replica, GroupCommand::Transaction(command).encoded());
+    let reply = kv::apply_command(&mut replica, NOON, GroupCommand::Transaction(command).encoded());
     let failed = Answer::Failed { call: 0, rejection: Rejection::Panicked };
     assert_eq!(Answer::decode_all(reply.expect("it is answered")), Ok(failed));
 }

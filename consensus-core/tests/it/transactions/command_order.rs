@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, SubmitError, Time,
+    SubmitError, Time,
     client::{
         Answered, Ask, Attempt, CallError, Client, ClientEffect, Failure, OrderedBy, Request,
         RetryTimes, Sender, Terms,
@@ -20,6 +20,7 @@ use rand_chacha::{
 use super::harness::{Command, Group, ID, deposit, encode};
 use crate::{
     driver::{DEADLINE, PAUSE, RETRY_AFTER},
+    kv,
     runner::id,
 };
 
@@ -108,9 +109,7 @@ impl World {
     }
 
     fn apply(&mut self, entry: Bytes) -> Result<Answered, Failure> {
-        let index = self.group.replica.applied().next();
-        let decided = Decided { index, command: Some(entry), ticket: None };
-        let reply = self.group.replica.apply(&decided).expect("a command has a reply");
+        let reply = kv::apply(&mut self.group.replica, entry).expect("a command has a reply");
         reply.map(Answered::from).map_err(Failure::Rejected)
     }
 

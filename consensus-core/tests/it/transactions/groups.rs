@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use consensus_core::{
-    Decided, ForKey, GroupId, Index, Time,
+    ForKey, GroupId, Index, Time,
     codec::Encode,
-    replica::{Batch, BatchReplies, Body, GroupCommand, Program, Rejection},
+    replica::{Batch, BatchReplies, GroupCommand, Program, Rejection},
     transaction::{
         Action, Answer, Call, Decision, Heuristic, Recovery, TransactionCommand, TransactionId,
         TransactionQuery,
@@ -310,11 +310,7 @@ pub(crate) fn unreadable_branch_stops_the_replica() {
         group.restore();
         let mut replica = group.replica.with_program(Program::former(1, &["Withdraw"]));
         let finish = GroupCommand::Transaction(TransactionCommand::Finish { id: ID, decision });
-        let body =
-            Body::Keyed { key: "finish".into(), digest: 0, command: finish.encoded().into() };
-        let index = replica.applied().next();
-        let entry = kv::envelope(group.now, body);
-        replica.apply(&Decided { index, command: Some(entry), ticket: None });
+        kv::apply(&mut replica, kv::entry("finish", group.now, finish.encoded()));
         assert_eq!(replica.stopped().is_some(), decision == Decision::Commit);
         assert_eq!(replica.has_locks(), decision == Decision::Commit);
     }

@@ -4,10 +4,10 @@ use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Decided, ForKey, GroupId, Index, Interface, Keyed, StateMachine, Time, WallTime,
+    Cx, ForKey, GroupId, Index, Interface, Keyed, StateMachine, Time, WallTime,
     codec::{Decode, Encode},
     internal::{Checks, check_coordinator, check_replica},
-    replica::{Body, GroupCommand, Rejection, Replica, Reply, Versions},
+    replica::{GroupCommand, Rejection, Replica, Reply, Versions},
     transaction::{
         Action, Answer, Call, Coordinator, Decision, Effect, Event, Participant, Recovery, Role,
         TransactionCommand, TransactionId, TransactionQuery, Verdict, Vote,
@@ -134,26 +134,19 @@ impl Group {
         let replica = bug::replica(Replica::new(id));
         let mut group = Self { id, replica, now: NOON, entries: 0 };
         to.framework = framework;
-        group
-            .apply(GroupCommand::Raise { to, fields: Vec::new() }.encoded().into())
-            .expect("raised");
+        group.apply(kv::raise(to)).expect("raised");
         group.command("a", Command::Credit { amount: 100 }).expect("it is free");
         group
     }
 
     /// Lets the group use the versions of this build.
     pub(crate) fn raise(&mut self) {
-        let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
-        self.apply(raise.encoded().into()).expect("it is raised");
+        self.apply(kv::raise(Versions::known(1))).expect("it is raised");
     }
 
     /// Applies an entry, each under a new identity.
     pub(crate) fn apply(&mut self, command: Bytes) -> Reply {
-        let index = self.replica.applied().next();
-        let key = Bytes::from(index.to_string());
-        let entry = kv::envelope(self.now, Body::Keyed { key, digest: 0, command });
-        let decided = Decided { index, command: Some(entry), ticket: None };
-        let reply = self.replica.apply(&decided).expect("a command has a reply");
+        let reply = kv::apply_command(&mut self.replica, self.now, command);
         check_replica(&self.replica, Checks::CorrectProgram).unwrap();
         reply
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, STATE_KEY_BYTES_MAX, WallTime,
+    STATE_KEY_BYTES_MAX, WallTime,
     pbft::Digest,
     replica::{Body, KEY_LIFETIME, Rejection, Reply},
     transaction::{Answer, KeyHome, TransactionCommand, TransactionId, TransactionKey},
@@ -109,8 +109,7 @@ fn credit(group: &mut Group, account: &str, amount: u64, is_pbft: bool) -> Reply
         false => twox_hash::XxHash3_128::oneshot(&command),
     };
     let entry = kv::envelope(group.now, Body::Keyed { key: Bytes::from("k"), digest, command });
-    let index = group.replica.applied().next();
-    group.replica.apply(&Decided { index, command: Some(entry), ticket: None }).unwrap()
+    kv::apply(&mut group.replica, entry).unwrap()
 }
 
 // Goal: the key of a command counts for the state that is called, under every protocol. A key from

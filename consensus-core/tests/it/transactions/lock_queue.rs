@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_core::{
     GroupId, Submission, Ticket, Time, WallTime,
     codec::Encode,
-    replica::{Body, Envelope, GroupCommand},
+    replica::{Envelope, GroupCommand},
     transaction::{
         Admission, Answer, Call, Decision, LockQueue, TransactionCommand, TransactionId,
     },
@@ -18,9 +18,7 @@ const OTHER: TransactionId = TransactionId(8);
 
 /// Encodes a request as it arrives at the leader.
 fn submission(ticket: u64, command: TransactionCommand) -> Submission {
-    let command = GroupCommand::Transaction(command).encoded().into();
-    let key = ticket.to_string().into();
-    let command = kv::envelope(NOON, Body::Keyed { key, digest: 0, command });
+    let command = kv::entry(ticket, NOON, GroupCommand::Transaction(command).encoded());
     Submission { ticket: Ticket(ticket), command }
 }
 
