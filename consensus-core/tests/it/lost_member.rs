@@ -6,51 +6,28 @@
 use std::{collections::VecDeque, time::Duration};
 
 use consensus_core::{
-    Decided, GroupId, Index, Members, Membership, NodeId, Submission, Ticket, Time, WallTime,
+    Decided, GroupId, Index, Submission, Ticket, Time,
     releases::Release,
-    replica::{ClockReading, Program, Replica, Versions},
+    replica::{Program, Replica, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::Store,
     snapshot::Cut,
 };
 
-use crate::{kv, runner::id};
+use crate::{
+    kv,
+    runner::id,
+    server::{NOON, View},
+};
 
 const GROUP: GroupId = GroupId(1);
-const NOON: WallTime = WallTime(43_200_000);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 const LEADER: u64 = 1;
 const FOLLOWER: u64 = 2;
 const LOST: u64 = 3;
 
-struct View;
-
-impl NodeView for View {
-    fn find_group(&self, _: &str, _: Option<&str>) -> Option<GroupId> {
-        None
-    }
-
-    fn clocks(&self, _: Time) -> ClockReading {
-        ClockReading { wall: NOON, steady: NOON }
-    }
-
-    fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
-        Vec::new()
-    }
-
-    fn membership(&self) -> Membership {
-        Members::from_iter([LEADER, FOLLOWER, LOST].map(id)).into()
-    }
-
-    fn is_present(&self, peer: NodeId) -> bool {
-        peer != id(LOST)
-    }
-
-    fn is_paused(&self) -> bool {
-        false
-    }
-}
+const VIEW: View = View::with_present(&[LEADER, FOLLOWER]);
 
 /// The leader and the follower.
 struct Survivors {
@@ -109,7 +86,7 @@ impl Survivors {
             let server = &mut self.servers[usize::from(node == FOLLOWER)];
             let mut effects = Vec::new();
             for input in [input, Input::Work { commands: usize::MAX }, Input::Flush] {
-                server.step(Now { time: self.now, node: &View }, input, &mut effects);
+                server.step(Now { time: self.now, node: &VIEW }, input, &mut effects);
             }
             for effect in effects {
                 self.carry_out(effect);
@@ -139,7 +116,7 @@ impl Survivors {
     fn converts_within(&mut self, timeouts: u32) -> bool {
         for _ in 0..timeouts {
             self.now = self.now + ELECTION_TIMEOUT;
-            let cut = Cut { index: self.committed, term: 1, membership: View.membership() };
+            let cut = Cut { index: self.committed, term: 1, membership: VIEW.membership() };
             self.run(FOLLOWER, Input::Protocol(vec![ProtocolOutput::TakeSnapshot(cut)]));
             self.run(LEADER, Input::Tick);
             self.run(FOLLOWER, Input::Tick);

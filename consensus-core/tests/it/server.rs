@@ -18,12 +18,21 @@ use consensus_core::{
 
 use crate::{bug, kv, runner::id};
 
-const NOON: WallTime = WallTime(43_200_000);
+pub(crate) const NOON: WallTime = WallTime(43_200_000);
 
-struct View {
+/// What a node of three knows. Its clock stands at noon.
+#[derive(Default)]
+pub(crate) struct View {
     is_paused: bool,
     /// The clock of node 2, once it has reported one.
     peer: Option<WallTime>,
+    present: &'static [u64],
+}
+
+impl View {
+    pub(crate) const fn with_present(present: &'static [u64]) -> Self {
+        Self { is_paused: false, peer: None, present }
+    }
 }
 
 impl NodeView for View {
@@ -45,8 +54,8 @@ impl NodeView for View {
         Members::new([1, 2, 3].map(id)).unwrap().into()
     }
 
-    fn is_present(&self, _: NodeId) -> bool {
-        false
+    fn is_present(&self, peer: NodeId) -> bool {
+        self.present.contains(&peer.number())
     }
 
     fn is_paused(&self) -> bool {
@@ -91,7 +100,7 @@ impl Leader {
         let server = Server::new(config, replica, &mut Vec::new());
         let mut leader = Self {
             server,
-            view: View { is_paused: false, peer: None },
+            view: View::default(),
             read_index: Index(2),
             is_behind: false,
             digested_at: Vec::new(),
@@ -370,7 +379,7 @@ fn new_group_with_older_peers_is_raised_before_its_first_command() {
     config.entropy = Some(Entropy([7; 32]));
     let replica = Box::new(Replica::<Store>::new(GroupId(1)));
     let mut server = Server::<(), ()>::new(config, replica, &mut Vec::new());
-    let view = View { is_paused: false, peer: None };
+    let view = View::default();
     let older = Release::of::<Store>(Program::of::<Store>());
     let older = Box::new(older.with_framework(Versions::FLOOR.framework));
     let raise = kv::entry("raise", NOON, kv::raise(older.versions()));
