@@ -50,6 +50,17 @@ fn raise(program: u32) -> Bytes {
     GroupCommand::Raise { to: Versions::known(program), fields: Vec::new() }.encoded().into()
 }
 
+fn prepare(calls: Vec<Call>) -> TransactionCommand {
+    TransactionCommand::Prepare {
+        reports_time: false,
+        id: TransactionId(1),
+        home: GroupId(7),
+        expires: WallTime(9),
+        waits: true,
+        calls,
+    }
+}
+
 impl Pair {
     fn new(bug: Option<Mutant>) -> Self {
         let (plan, process) = plan(1, 0);
@@ -376,17 +387,7 @@ fn a_lock_that_stays_aborts_the_split() {
     // Goal: commands wait for `freeze_max` at most, and a restart does not end the freeze.
     let mut pair = Pair::new(None);
     let calls = vec![Call::Command(command("d", Add(1)))];
-    pair.transact(
-        0,
-        TransactionCommand::Prepare {
-            reports_time: false,
-            id: TransactionId(1),
-            home: GroupId(7),
-            expires: WallTime(9),
-            waits: true,
-            calls,
-        },
-    );
+    pair.transact(0, prepare(calls));
     assert_eq!(pair.run_to(|_| false), Next::Wait);
     let mut restarted = pair.clone();
     restarted.crash(0);
@@ -435,18 +436,9 @@ fn settled_copy_commits_only_its_keys() {
     // moved since. The commit must not create that key in the root again.
     let id = TransactionId(1);
     let calls = ["a", "c"].map(|key| Call::Command(command(key, Add(1)))).into();
-    let home = GroupId(7);
-    let prepare = TransactionCommand::Prepare {
-        reports_time: false,
-        id,
-        home,
-        expires: WallTime(9),
-        waits: true,
-        calls,
-    };
     let commit = TransactionCommand::Finish { id, decision: Decision::Commit };
     let mut early = Pair::new(None);
-    early.transact(0, prepare);
+    early.transact(0, prepare(calls));
     let mut late = early.clone();
     late.transact(0, commit.clone());
     late.finish();

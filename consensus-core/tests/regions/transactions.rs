@@ -91,43 +91,23 @@ impl User {
         // The coordinator may fail before any effect.
         while !effects.is_empty() && self.below(30) > 0 {
             let event = match effects.remove(0) {
-                Effect::Prepare { participant: at, waits } => Event::Voted(
-                    at,
-                    vote(
-                        &self
-                            .enter(
-                                groups[at],
-                                Entry::Prepare {
-                                    reports_time: false,
-                                    id,
-                                    home,
-                                    expires,
-                                    waits,
-                                    calls: branches[&groups[at]].clone(),
-                                },
-                            )
-                            .await,
-                    ),
-                ),
+                Effect::Prepare { participant: at, waits } => {
+                    let calls = branches[&groups[at]].clone();
+                    let prepare =
+                        Entry::Prepare { reports_time: false, id, home, expires, waits, calls };
+                    Event::Voted(at, vote(&self.enter(groups[at], prepare).await))
+                }
                 Effect::Commit => {
-                    let calls = own.clone().unwrap_or_default();
-                    let participants = groups.iter().copied().map(Participant::Group).collect();
-                    Event::Decided(vote(
-                        &self
-                            .enter(
-                                home,
-                                Entry::Commit {
-                                    id,
-                                    expires,
-                                    waits: true,
-                                    key: key.clone(),
-                                    calls,
-                                    participants,
-                                    replies: Default::default(),
-                                },
-                            )
-                            .await,
-                    ))
+                    let commit = Entry::Commit {
+                        id,
+                        expires,
+                        waits: true,
+                        key: key.clone(),
+                        calls: own.clone().unwrap_or_default(),
+                        participants: groups.iter().copied().map(Participant::Group).collect(),
+                        replies: Default::default(),
+                    };
+                    Event::Decided(vote(&self.enter(home, commit).await))
                 }
                 Effect::Finish(at, decision)
                     if self.enter(groups[at], Entry::Finish { id, decision }).await.is_ok() =>

@@ -67,6 +67,17 @@ pub(super) fn command(key: &str, steps: impl Into<Vec<Step>>) -> Bytes {
     kv::encode(&ForKey(key.into(), Command::Run { steps: steps.into() }))
 }
 
+pub(super) fn prepare(id: u128, calls: Vec<Call>) -> TransactionCommand {
+    TransactionCommand::Prepare {
+        reports_time: false,
+        id: TransactionId(id),
+        home: GroupId(7),
+        expires: WallTime(u64::MAX),
+        waits: true,
+        calls,
+    }
+}
+
 fn empty(group: GroupId) -> Box<AnyReplica> {
     Box::new(bug::replica(Replica::<Keyed<Actor>>::new(group)))
 }
@@ -198,14 +209,7 @@ impl Node {
 
     pub(super) fn prepare(&mut self, id: u128, key: &str, steps: impl Into<Vec<Step>>) {
         let calls = vec![Call::Command(command(key, steps))];
-        self.transact(TransactionCommand::Prepare {
-            reports_time: false,
-            id: TransactionId(id),
-            home: GroupId(7),
-            expires: WallTime(u64::MAX),
-            waits: true,
-            calls,
-        });
+        self.transact(prepare(id, calls));
     }
 
     pub(super) fn finish(&mut self, id: u128, decision: Decision) {

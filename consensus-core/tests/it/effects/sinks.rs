@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, WallTime,
+    WallTime,
     client::{Ask, Attempt, Attempted, Request},
     effects::{DEAD_LETTERS_LIMIT, EffectCommand},
     replica::{Body, Rejection},
     server::{Input, Server},
-    transaction::{Call, Decision::Commit, TransactionCommand, TransactionId},
+    transaction::{Call, Decision::Commit},
 };
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
         OUTBOX,
         Step::{self, Delete, Mail, Note, Require, Tell},
     },
-    node::{Node, command},
+    node::{Node, command, prepare},
 };
 use crate::kv;
 
@@ -110,14 +110,7 @@ fn marked_transaction_keeps_its_higher_size_limit() {
     config.command_bytes_max = 100;
     node.server = Server::new(config, node.saved(), &mut Vec::new());
     node.route(1);
-    let prepare = TransactionCommand::Prepare {
-        reports_time: false,
-        id: TransactionId(1),
-        home: GroupId(7),
-        expires: WallTime(u64::MAX),
-        waits: true,
-        calls: vec![Call::Command(command("a", [Note(1)])); 100],
-    };
+    let prepare = prepare(1, vec![Call::Command(command("a", [Note(1)])); 100]);
     let body = Body::Keyed { key: "k".into(), digest: 0, command: prepare.to_request() };
     let mut marked = kv::envelope(WallTime(0), body).to_vec();
     marked[0] |= 0x20;

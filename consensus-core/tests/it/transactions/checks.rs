@@ -12,7 +12,7 @@ use consensus_core::{
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::harness::{Account, Command, EXPIRES, Group, ID, NOON, commit, deposit, query};
+use super::harness::{self, Account, Command, Group, ID, NOON, commit, deposit, query};
 use crate::{kv, runner::id};
 
 fn entry(command: TransactionCommand) -> Bytes {
@@ -20,10 +20,7 @@ fn entry(command: TransactionCommand) -> Bytes {
 }
 
 fn prepare(calls: Vec<Call>) -> TransactionCommand {
-    let home = GroupId(9);
-    let expires = EXPIRES;
-    let waits = false;
-    TransactionCommand::Prepare { reports_time: false, id: ID, home, expires, waits, calls }
+    harness::prepare(ID, calls, false)
 }
 
 // Goal: a leader accepts only calls that can be part of a transaction, and queries of limited
@@ -64,7 +61,7 @@ fn call_unknown_to_a_member_is_refused() {
         releases.accept(&group.replica, members, &command).is_ok()
     };
     assert!(!accepts(vec![Call::Query(query("a")), deposit("a", 1)]));
-    assert!(accepts(vec![Call::Query(query("a")), super::harness::withdraw("a", 1)]));
+    assert!(accepts(vec![Call::Query(query("a")), harness::withdraw("a", 1)]));
 }
 
 /// A state without transactions. One of its commands panics when it is read.

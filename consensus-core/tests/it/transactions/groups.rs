@@ -13,7 +13,7 @@ use consensus_core::{
 };
 
 use super::harness::{
-    Command, EXPIRES, Group, ID, LATER, balances, commit, deposit, query, withdraw,
+    Command, EXPIRES, Group, ID, LATER, balances, commit, deposit, prepare, query, withdraw,
 };
 use crate::kv;
 
@@ -29,12 +29,7 @@ pub(crate) fn locked_part_is_refused_or_waited_for() {
         Answer::Accepted { replies: balances([101]) }
     );
     assert_eq!(group.prepare(OTHER, vec![deposit("a", 2)]), Answer::Locked { by: ID });
-    let home = GroupId(9);
-    let expires = EXPIRES;
-    let waits = true;
-    let calls = vec![deposit("a", 2)];
-    let waiting =
-        TransactionCommand::Prepare { reports_time: false, id: OTHER, home, expires, waits, calls };
+    let waiting = prepare(OTHER, vec![deposit("a", 2)], true);
     assert_eq!(group.try_transact(waiting.clone()), Err(Rejection::Locked));
     assert_eq!(
         group.transact(commit(OTHER, vec![withdraw("a", 1)], vec![])),

@@ -170,17 +170,7 @@ impl Group {
 
     /// Asks for a vote. The request does not wait for locks.
     pub(crate) fn prepare(&mut self, id: TransactionId, calls: Vec<Call>) -> Answer {
-        let home = GroupId(9);
-        let expires = EXPIRES;
-        let waits = false;
-        self.transact(TransactionCommand::Prepare {
-            reports_time: false,
-            id,
-            home,
-            expires,
-            waits,
-            calls,
-        })
+        self.transact(prepare(id, calls, false))
     }
 
     pub(crate) fn finish(&mut self, id: TransactionId, decision: Decision) -> Answer {
@@ -228,20 +218,31 @@ impl Group {
     }
 }
 
+/// Returns a request for a vote in a transaction whose home is group 9.
+pub(crate) fn prepare(id: TransactionId, calls: Vec<Call>, waits: bool) -> TransactionCommand {
+    prepare_for(GroupId(9), id, calls, waits)
+}
+
+pub(crate) fn prepare_for(
+    home: GroupId,
+    id: TransactionId,
+    calls: Vec<Call>,
+    waits: bool,
+) -> TransactionCommand {
+    TransactionCommand::Prepare { reports_time: false, id, home, expires: EXPIRES, waits, calls }
+}
+
 /// Returns a commit of a transaction without an idempotency key.
 pub(crate) fn commit(
     id: TransactionId,
     calls: Vec<Call>,
     participants: Vec<Participant>,
 ) -> TransactionCommand {
-    let expires = EXPIRES;
-    let waits = false;
-    let key = None;
     TransactionCommand::Commit {
         id,
-        expires,
-        waits,
-        key,
+        expires: EXPIRES,
+        waits: false,
+        key: None,
         calls,
         participants,
         replies: Bytes::new(),
@@ -335,16 +336,7 @@ impl Run {
             Effect::Prepare { participant, waits } => {
                 let (group, _, calls) = part(participant);
                 self.is_home_prepared |= group == home;
-                let expires = EXPIRES;
-                let home = self.groups[home].id;
-                let prepare = TransactionCommand::Prepare {
-                    reports_time: false,
-                    id: ID,
-                    home,
-                    expires,
-                    waits,
-                    calls,
-                };
+                let prepare = prepare_for(self.groups[home].id, ID, calls, waits);
                 Some(Event::Voted(participant, vote(self.groups[group].try_transact(prepare))))
             }
             Effect::Retime(_) => unreachable!("no call of these tests reads the time"),

@@ -86,23 +86,17 @@ fn demand_needs_all_members_updated() {
     assert!(Group::of_framework(9, 5).demand(ID).is_err());
 }
 
+pub(super) fn begin(home: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
+    home.transact(TransactionCommand::Begin { id, key: key.clone() })
+}
+
 /// Commits an attempt with an idempotency key.
 pub(super) fn commit_with_key(home: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
-    let TransactionCommand::Commit { expires, waits, calls, participants, replies, .. } =
-        commit(id, vec![withdraw("a", 60)], vec![])
-    else {
-        unreachable!("it is a commit");
-    };
-    let key = Some(key.clone());
-    home.transact(TransactionCommand::Commit {
-        id,
-        expires,
-        waits,
-        key,
-        calls,
-        participants,
-        replies,
-    })
+    let mut command = commit(id, vec![withdraw("a", 60)], vec![]);
+    if let TransactionCommand::Commit { key: sent_key, .. } = &mut command {
+        *sent_key = Some(key.clone());
+    }
+    home.transact(command)
 }
 
 pub(super) fn key(key: &'static str, digest: u128) -> TransactionKey {
@@ -118,9 +112,7 @@ pub(crate) fn later_attempt_supersedes_earlier_ones() {
     let first = TransactionId(1);
     let second = TransactionId(2);
     let third = TransactionId(3);
-    let begin = |home: &mut Group, id, key: &TransactionKey| {
-        home.transact(TransactionCommand::Begin { id, key: key.clone() })
-    };
+
     let order = key("order", 5);
     assert_eq!(begin(&mut home, first, &order), Answer::Done);
     assert_eq!(begin(&mut home, second, &order), Answer::Done);

@@ -5,21 +5,17 @@ use consensus_core::{
     STATE_KEY_BYTES_MAX, WallTime,
     pbft::Digest,
     replica::{Body, KEY_LIFETIME, Rejection, Reply},
-    transaction::{Answer, KeyHome, TransactionCommand, TransactionId, TransactionKey},
+    transaction::{Answer, KeyHome, TransactionId, TransactionKey},
 };
 
 use super::{
     harness::{Command, Group, ID, NOON, encode, query},
-    homes::{commit_with_key, key},
+    homes::{begin, commit_with_key, key},
 };
 use crate::kv;
 
 /// The framework version of the release in which the calls chose the home.
 const FORMER: u32 = 3;
-
-fn begin(group: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
-    group.transact(TransactionCommand::Begin { id, key: key.clone() })
-}
 
 fn claim(digest: u128) -> TransactionKey {
     TransactionKey::claim(b"order", digest)

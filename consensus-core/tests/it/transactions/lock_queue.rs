@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_core::{
-    GroupId, Submission, Ticket, Time, WallTime,
+    Submission, Ticket, Time, WallTime,
     codec::Encode,
     replica::{Envelope, GroupCommand},
     transaction::{
@@ -11,7 +11,7 @@ use consensus_core::{
     },
 };
 
-use super::harness::{EXPIRES, Group, ID, NOON, commit, deposit};
+use super::harness::{self, Group, ID, NOON, commit, deposit};
 use crate::kv;
 
 const OTHER: TransactionId = TransactionId(8);
@@ -23,13 +23,7 @@ fn submission(ticket: u64, command: TransactionCommand) -> Submission {
 }
 
 fn prepare(ticket: u64, id: TransactionId, waits: bool) -> Submission {
-    let home = GroupId(9);
-    let expires = EXPIRES;
-    let calls = vec![deposit("a", 1)];
-    submission(
-        ticket,
-        TransactionCommand::Prepare { reports_time: false, id, home, expires, waits, calls },
-    )
+    submission(ticket, harness::prepare(id, vec![deposit("a", 1)], waits))
 }
 
 fn admit(queue: &mut LockQueue, group: &Group, submission: &Submission) -> Admission {
@@ -160,14 +154,8 @@ fn abort_cancels_the_waiting_request() {
 fn unreadable_call_uses_the_whole_state() {
     let mut queue = LockQueue::default();
     let group = Group::new(1);
-    let home = GroupId(9);
-    let expires = EXPIRES;
-    let waits = true;
     let calls = vec![Call::Command(kv::encode(&"?"))];
-    let unreadable = submission(
-        1,
-        TransactionCommand::Prepare { reports_time: false, id: ID, home, expires, waits, calls },
-    );
+    let unreadable = submission(1, harness::prepare(ID, calls, true));
     assert_eq!(admit(&mut queue, &group, &unreadable), Admission::Propose(unreadable));
     assert_eq!(admit(&mut queue, &group, &prepare(2, OTHER, true)), Admission::Waits);
 }

@@ -13,7 +13,7 @@ use consensus_core::{
     },
 };
 
-use super::harness::{EXPIRES, Group, ID, balances, commit, deposit, withdraw};
+use super::harness::{Group, ID, balances, commit, deposit, prepare_for, withdraw};
 use crate::kv;
 
 const RETRY: TransactionId = TransactionId(8);
@@ -32,16 +32,7 @@ fn send(
 }
 
 fn prepare(group: &mut Group, id: TransactionId) -> Result<Answer, Rejection> {
-    let calls = vec![withdraw("a", 30)];
-    let home = GroupId(2);
-    let prepare = TransactionCommand::Prepare {
-        reports_time: false,
-        id,
-        home,
-        expires: EXPIRES,
-        waits: true,
-        calls,
-    };
+    let prepare = prepare_for(GroupId(2), id, vec![withdraw("a", 30)], true);
     send(group, prepare, check("a", 5))
 }
 
