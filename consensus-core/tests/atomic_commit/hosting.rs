@@ -7,8 +7,7 @@ use consensus_core::{
     Decided, Effect, Effects, Input, Process, Ticket, Time,
     atomic_commit::{
         ConfigError, Control, DECIDED, Decision, PARTICIPANTS_MAX, Transaction, TransactionId,
-        VOTE_REQUESTED, Vote, paxos_commit,
-        three_phase::{self, Termination},
+        VOTE_REQUESTED, Vote, paxos_commit, three_phase,
     },
     codec::{Decode, Encode},
     colocated_roles::ColocatedRoles,
@@ -30,8 +29,7 @@ fn commit_alone<P: Protocol>() -> Vec<Decided> {
     can_be_hosted::<ColocatedRoles<P>>();
     let participants = vec![1];
     let acceptors = vec![1];
-    let termination = Termination::Quorum;
-    let setup = Setup { coordinator: 1, participants, acceptors, termination };
+    let setup = Setup::new(1, participants, acceptors);
     let common = P::common(id(1), &setup);
     let mut process = ColocatedRoles::<P>::recover(common, Time::ZERO, []).expect("it is new");
     let begin = Control::Begin { ticket: Ticket(7), transaction: setup.transaction() };

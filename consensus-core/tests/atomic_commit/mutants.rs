@@ -50,24 +50,15 @@ fn soak_finds_bugs() {
 
 /// Returns the test of the rule that a bug breaks.
 fn test(bug: Bug) -> fn() {
-    macro_rules! named {
-        ($part:ident { $($test:ident),+ $(,)? }) => {
-            match bug.pinned_by() {
-                $(stringify!($test) => crate::$part::$test,)+
-                other => panic!("{other} is no test of {}", stringify!($part)),
-            }
-        };
+    use crate::{paxos_commit, three_phase};
+
+    match bug.pinned_by() {
+        "vote_survives_a_crash" => paxos_commit::vote_survives_a_crash,
+        "late_vote_does_not_count" => paxos_commit::late_vote_does_not_count,
+        "next_leader_finds_the_votes" => paxos_commit::next_leader_finds_the_votes,
+        "answered_state_survives_a_crash" => three_phase::answered_state_survives_a_crash,
+        "resumed_coordinator_is_ignored" => three_phase::resumed_coordinator_is_ignored,
+        "next_coordinator_finds_the_attempt" => three_phase::next_coordinator_finds_the_attempt,
+        other => panic!("{other} is no test"),
     }
-    if matches!(bug, Bug::PaxosCommit(_)) {
-        return named!(paxos_commit {
-            vote_survives_a_crash,
-            late_vote_does_not_count,
-            next_leader_finds_the_votes,
-        });
-    }
-    named!(three_phase {
-        answered_state_survives_a_crash,
-        resumed_coordinator_is_ignored,
-        next_coordinator_finds_the_attempt,
-    })
 }

@@ -30,8 +30,7 @@ fn role(node: u64, seat: RoleId) -> RoleLimits {
 fn paxos_commit() -> (Setup, Limits<paxos_commit::Message>) {
     let participants = vec![1, 2];
     let acceptors = vec![1, 2, 3];
-    let termination = Termination::Quorum;
-    let setup = Setup { coordinator: 1, participants, acceptors, termination };
+    let setup = Setup::new(1, participants, acceptors);
     let leaders = [1, 2].map(|node| role(node, LEADER));
     let participants = [1, 2].map(|node| role(node, paxos_commit::PARTICIPANT));
     let acceptors = [1, 2, 3].map(|node| role(node, ACCEPTOR));
@@ -50,8 +49,7 @@ fn paxos_commit() -> (Setup, Limits<paxos_commit::Message>) {
 fn three_phase(coordinators: u64) -> (Setup, Limits<three_phase::Message>) {
     let participants = vec![1, 2, 3];
     let acceptors = Vec::new();
-    let termination = Termination::Quorum;
-    let setup = Setup { coordinator: 1, participants, acceptors, termination };
+    let setup = Setup::new(1, participants, acceptors);
     let participants = (1..=3).map(|node| role(node, three_phase::PARTICIPANT));
     let limits = Limits {
         roles: (1..=coordinators).map(|node| role(node, COORDINATOR)).chain(participants).collect(),

@@ -7,7 +7,6 @@ use consensus_core::{
     atomic_commit::{
         Control, Decision, Vote,
         paxos_commit::{ACCEPTOR, Accepted, LEADER, Message, PARTICIPANT, Role, Votes},
-        three_phase::Termination,
     },
     paxos::{Ballot, Round},
 };
@@ -22,7 +21,7 @@ use crate::{
 fn setup() -> Setup {
     let participants = vec![1, 2];
     let acceptors = vec![1, 2, 3];
-    Setup { coordinator: 1, participants, acceptors, termination: Termination::Quorum }
+    Setup::new(1, participants, acceptors)
 }
 
 fn ballot(round: u64, node: u64) -> Ballot {
@@ -84,7 +83,7 @@ pub(crate) fn vote_survives_a_crash() {
 
 // Goal: PXC-P03, a participant sends the same vote after a restart, whatever its host says then.
 #[test]
-pub(crate) fn restarted_participant_votes_the_same() {
+fn restarted_participant_votes_the_same() {
     let mut participant = participant();
     participant.sent(Time::ZERO, vote(Vote::Prepared));
     participant.restart(Time::ZERO, 0);
@@ -97,7 +96,7 @@ pub(crate) fn restarted_participant_votes_the_same() {
 
 // Goal: TPC-P04, a participant that has acknowledged the decision remembers it after a crash.
 #[test]
-pub(crate) fn acknowledged_decision_survives_a_crash() {
+fn acknowledged_decision_survives_a_crash() {
     let mut participant = participant();
     participant.sent(Time::ZERO, vote(Vote::Prepared));
     let from = id(1);
@@ -109,7 +108,7 @@ pub(crate) fn acknowledged_decision_survives_a_crash() {
 // Goal: a participant that has not voted does not commit. It acknowledges the decision, since it
 // has forgotten a transaction that has ended.
 #[test]
-pub(crate) fn participant_commits_only_what_it_has_prepared() {
+fn participant_commits_only_what_it_has_prepared() {
     let mut participant = participant();
     let committed = Message::Decided { decision: Decision::Commit };
     assert_eq!(participant.receive(1, committed.clone()), [Message::Ack]);
@@ -122,7 +121,7 @@ pub(crate) fn participant_commits_only_what_it_has_prepared() {
 // Goal: PXC-P06, an acceptor that has reported votes remembers them after a crash. It reports the
 // votes of all participants at once.
 #[test]
-pub(crate) fn reported_votes_survive_a_crash() {
+fn reported_votes_survive_a_crash() {
     let mut acceptor = Host::<Role>::new(id(3), ACCEPTOR, &setup());
     let message = Message::Vote { transaction: setup().transaction(), vote: Vote::Prepared };
     assert_eq!(acceptor.receive(1, message.clone()), []);
@@ -146,7 +145,7 @@ pub(crate) fn late_vote_does_not_count() {
 // Goal: votes that an acceptor has received, but not accepted yet, are not lost when a leader takes
 // over.
 #[test]
-pub(crate) fn received_votes_are_reported_to_the_next_leader() {
+fn received_votes_are_reported_to_the_next_leader() {
     let mut acceptor = Host::<Role>::new(id(3), ACCEPTOR, &setup());
     let transaction = setup().transaction();
     let ballot = ballot(1, 2);
@@ -159,7 +158,7 @@ pub(crate) fn received_votes_are_reported_to_the_next_leader() {
 
 // Goal: PXC-P08, a leader uses each ballot only once, also if it crashes before its disk writes.
 #[test]
-pub(crate) fn restarted_leader_uses_a_new_ballot() {
+fn restarted_leader_uses_a_new_ballot() {
     let mut leader = Host::<Role>::new(id(3), LEADER, &setup());
     let ask = Message::Ask { transaction: setup().transaction() };
     let from = id(1);
@@ -174,7 +173,7 @@ pub(crate) fn restarted_leader_uses_a_new_ballot() {
 
 // Goal: PXC-P02, one of three acceptors does not decide, two do.
 #[test]
-pub(crate) fn minority_of_acceptors_decides_nothing() {
+fn minority_of_acceptors_decides_nothing() {
     let mut leader = coordinator();
     let votes = votes(Vote::Prepared, Vote::Prepared);
     let report = Message::Phase2b { accepted: Accepted { ballot: None, votes } };
@@ -185,7 +184,7 @@ pub(crate) fn minority_of_acceptors_decides_nothing() {
 
 // Goal: PXC-P02, an acceptor counts once, however often its answer arrives.
 #[test]
-pub(crate) fn repeated_report_counts_once() {
+fn repeated_report_counts_once() {
     let mut leader = coordinator();
     let votes = votes(Vote::Prepared, Vote::Prepared);
     let report = Message::Phase2b { accepted: Accepted { ballot: None, votes } };
@@ -197,7 +196,7 @@ pub(crate) fn repeated_report_counts_once() {
 // Goal: PXC-P01, a leader proposes votes only after a majority has promised. One acceptor may have
 // missed the votes.
 #[test]
-pub(crate) fn leader_asks_a_majority() {
+fn leader_asks_a_majority() {
     let prepared = votes(Vote::Prepared, Vote::Prepared);
     assert_eq!(proposed(None, accepted(None, prepared.clone())), Some(prepared));
 }
@@ -211,7 +210,7 @@ pub(crate) fn next_leader_finds_the_votes() {
 
 // Goal: PXC-P01, of several accepted votes the one with the highest ballot may be chosen.
 #[test]
-pub(crate) fn vote_of_the_highest_ballot_counts() {
+fn vote_of_the_highest_ballot_counts() {
     let first = accepted(None, votes(Vote::Prepared, Vote::Prepared));
     let later = votes(Vote::Prepared, Vote::Aborted);
     assert_eq!(proposed(first, accepted(Some(ballot(1, 2)), later.clone())), Some(later));
@@ -219,14 +218,14 @@ pub(crate) fn vote_of_the_highest_ballot_counts() {
 
 // Goal: PXC-P05, a leader does not invent the vote of a participant.
 #[test]
-pub(crate) fn missing_vote_aborts() {
+fn missing_vote_aborts() {
     let one = Votes::from([(id(1), Vote::Prepared)]);
     assert_eq!(proposed(accepted(None, one), None), Some(votes(Vote::Prepared, Vote::Aborted)));
 }
 
 // Goal: PXC-P04, the acceptors forget the votes only after all participants know the decision.
 #[test]
-pub(crate) fn votes_are_kept_until_all_know_the_decision() {
+fn votes_are_kept_until_all_know_the_decision() {
     let mut leader = coordinator();
     let votes = votes(Vote::Prepared, Vote::Prepared);
     let report = Message::Phase2b { accepted: Accepted { ballot: None, votes } };
@@ -239,7 +238,7 @@ pub(crate) fn votes_are_kept_until_all_know_the_decision() {
 
 // Goal: an acceptor that waits too long asks the coordinator, and then one leader after the other.
 #[test]
-pub(crate) fn acceptor_asks_one_leader_after_the_other() {
+fn acceptor_asks_one_leader_after_the_other() {
     let mut acceptor = Host::<Role>::new(id(3), ACCEPTOR, &Setup { coordinator: 2, ..setup() });
     let transaction = Setup { coordinator: 2, ..setup() }.transaction();
     acceptor.receive(1, Message::Vote { transaction, vote: Vote::Prepared });
@@ -256,8 +255,7 @@ pub(crate) fn acceptor_asks_one_leader_after_the_other() {
 
 /// Counts the messages between nodes, and the forced writes of each node.
 fn costs(participants: Vec<u64>, acceptors: Vec<u64>) -> (usize, Vec<usize>) {
-    let termination = Termination::Quorum;
-    let setup = Setup { coordinator: 1, participants, acceptors, termination };
+    let setup = Setup::new(1, participants, acceptors);
     let mut cluster = Cluster::<Role>::new(setup);
     cluster.begin();
     cluster.settle_until(|_| false);
@@ -274,14 +272,14 @@ fn costs(participants: Vec<u64>, acceptors: Vec<u64>) -> (usize, Vec<usize>) {
 // commit: for each participant the messages Prepare, Vote, Decided and Ack, and two forced writes;
 // for the coordinator one forced write.
 #[test]
-pub(crate) fn one_acceptor_costs_the_same_as_two_phase_commit() {
+fn one_acceptor_costs_the_same_as_two_phase_commit() {
     assert_eq!(costs(vec![2, 3, 4], vec![1]), (4 * 3, vec![1, 2, 2, 2]));
 }
 
 // Goal: the costs with three acceptors are as documented: each vote goes to all acceptors. Each of
 // them answers once, with one forced write, and learns when it may forget the votes.
 #[test]
-pub(crate) fn costs_of_three_acceptors_are_as_documented() {
+fn costs_of_three_acceptors_are_as_documented() {
     let participants = 3;
     let others = 2;
     let messages = 4 * participants + others * participants + 2 * others;

@@ -31,6 +31,11 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
+    /// Returns a cluster in which three-phase commit terminates by quorums.
+    pub(crate) fn new(coordinator: u64, participants: Vec<u64>, acceptors: Vec<u64>) -> Self {
+        Self { coordinator, participants, acceptors, termination: Termination::Quorum }
+    }
+
     pub(crate) fn transaction(&self) -> Transaction {
         let transaction = Transaction::new(id(self.coordinator), members(&self.participants));
         transaction.expect("there are participants")

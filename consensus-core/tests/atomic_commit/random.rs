@@ -5,7 +5,7 @@ use std::{thread, time::Duration};
 
 use consensus_core::{
     Input, NodeId,
-    atomic_commit::{paxos_commit, three_phase, three_phase::Termination},
+    atomic_commit::{paxos_commit, three_phase},
 };
 
 use crate::{
@@ -81,8 +81,7 @@ impl Simulated for paxos_commit::Role {
             11 => acceptors.iter().copied().take(others as usize).collect(),
             _ => Vec::new(),
         };
-        let termination = Termination::Quorum;
-        (Setup { coordinator, participants, acceptors, termination }, dispensable)
+        (Setup::new(coordinator, participants, acceptors), dispensable)
     }
 }
 
@@ -91,8 +90,7 @@ impl Simulated for three_phase::Role {
         let participants: Vec<u64> = (1..=2 + random.below(4) as u64).collect();
         let coordinator = if random.one_in(2) { 1 } else { 9 };
         let acceptors = Vec::new();
-        let termination = Termination::Quorum;
-        (Setup { coordinator, participants, acceptors, termination }, vec![9])
+        (Setup::new(coordinator, participants, acceptors), vec![9])
     }
 }
 

@@ -4,7 +4,7 @@ use consensus_core::{
     Input, Time,
     atomic_commit::{
         Control, Decision, Vote,
-        three_phase::{COORDINATOR, Message, PARTICIPANT, Role, State, Termination},
+        three_phase::{COORDINATOR, Message, PARTICIPANT, Role, State},
     },
     paxos::{Ballot, Round},
 };
@@ -21,7 +21,7 @@ const PRE_COMMITTED: State = State::PreCommitted { epoch: None };
 fn setup() -> Setup {
     let participants = vec![1, 2, 3];
     let acceptors = Vec::new();
-    Setup { coordinator: 1, participants, acceptors, termination: Termination::Quorum }
+    Setup::new(1, participants, acceptors)
 }
 
 fn epoch(round: u64, node: u64) -> Ballot {
@@ -107,7 +107,7 @@ pub(crate) fn resumed_coordinator_is_ignored() {
 
 // Goal: a participant that cannot commit decides at once, and answers every coordinator with that.
 #[test]
-pub(crate) fn participant_that_cannot_commit_aborts() {
+fn participant_that_cannot_commit_aborts() {
     let mut participant = participant();
     let sent = participant.sent(Time::ZERO, vote(Vote::Aborted)).concat();
     assert_eq!(sent, [Message::Vote { vote: Vote::Aborted }]);
@@ -119,7 +119,7 @@ pub(crate) fn participant_that_cannot_commit_aborts() {
 
 // Goal: 3PC-P06, a coordinator does not commit without the vote of every participant.
 #[test]
-pub(crate) fn missing_vote_aborts() {
+fn missing_vote_aborts() {
     let mut coordinator = coordinator();
     let prepared = Message::Vote { vote: Vote::Prepared };
     assert_eq!(coordinator.receive(1, prepared.clone()), []);
@@ -132,7 +132,7 @@ pub(crate) fn missing_vote_aborts() {
 // Goal: 3PC-P05, a coordinator uses each epoch only once, also if it crashes before its disk
 // writes.
 #[test]
-pub(crate) fn restarted_coordinator_uses_a_new_epoch() {
+fn restarted_coordinator_uses_a_new_epoch() {
     let mut coordinator = Host::<Role>::new(id(3), COORDINATOR, &setup());
     let ask = Message::Ask { transaction: setup().transaction() };
     let from = id(3);
@@ -148,7 +148,7 @@ pub(crate) fn restarted_coordinator_uses_a_new_epoch() {
 // Goal: 3PC-P03, a coordinator needs the states of a majority. One participant may have missed the
 // attempt to commit.
 #[test]
-pub(crate) fn coordinator_is_elected_by_a_majority() {
+fn coordinator_is_elected_by_a_majority() {
     assert_eq!(attempted(State::Waiting, PRE_COMMITTED), pre_commit());
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn next_coordinator_finds_the_attempt() {
 
 // Goal: 3PC-P04, of several attempts only the latest can have succeeded.
 #[test]
-pub(crate) fn latest_attempt_counts() {
+fn latest_attempt_counts() {
     let epoch = Ballot { round: Round(1), node: id(2) };
     assert_eq!(attempted(PRE_COMMITTED, State::PreAborted { epoch }), pre_abort());
     let later = State::PreCommitted { epoch: Some(Ballot { round: Round(2), ..epoch }) };
@@ -180,7 +180,7 @@ fn committing() -> Host<Role> {
 
 // Goal: 3PC-P07, one of three participants does not decide, two do.
 #[test]
-pub(crate) fn minority_of_participants_decides_nothing() {
+fn minority_of_participants_decides_nothing() {
     let mut coordinator = committing();
     let ack = Message::AckPre { state: PRE_COMMITTED };
     assert_eq!(coordinator.receive(1, ack.clone()), []);
@@ -189,7 +189,7 @@ pub(crate) fn minority_of_participants_decides_nothing() {
 
 // Goal: 3PC-P07, a participant counts once, however often its answer arrives.
 #[test]
-pub(crate) fn repeated_ack_counts_once() {
+fn repeated_ack_counts_once() {
     let mut coordinator = committing();
     for _ in 0..3 {
         assert_eq!(coordinator.receive(1, Message::AckPre { state: PRE_COMMITTED }), []);
@@ -199,7 +199,7 @@ pub(crate) fn repeated_ack_counts_once() {
 // Goal: a commit costs what the documentation says: five messages for each participant, two forced
 // writes for each participant, and none for the coordinator.
 #[test]
-pub(crate) fn costs_are_as_documented() {
+fn costs_are_as_documented() {
     let mut cluster = Cluster::<Role>::new(Setup { coordinator: 9, ..setup() });
     cluster.begin();
     cluster.settle_until(|_| false);

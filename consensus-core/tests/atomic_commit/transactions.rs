@@ -11,7 +11,7 @@ use consensus_core::{
     Effect, Effects, Input, NodeId, Process, Ticket, Time, Token,
     atomic_commit::{
         CommitRole, Decision, HostControl, Report, Transaction, TransactionId, Transactions, Vote,
-        paxos_commit, three_phase, three_phase::Termination,
+        paxos_commit, three_phase,
     },
     codec::{Decode, Encode},
 };
@@ -62,7 +62,7 @@ fn setup() -> Setup {
     let nodes: Vec<u64> = (1..=NODES).collect();
     let coordinator = 1;
     let acceptors = nodes.iter().copied().take(3).collect();
-    Setup { coordinator, participants: nodes, acceptors, termination: Termination::Quorum }
+    Setup::new(coordinator, nodes, acceptors)
 }
 
 impl<P: CommitRole + Protocol> Cluster<P> {

@@ -53,8 +53,12 @@ impl Mergeable for LongItems {
     }
 }
 
-/// Lets each node replace the same hundred items while it is cut off, in two partitions.
-fn replace_items_in_partitions(mut cluster: Cluster) {
+// Goal: commands that do not make a state larger cannot make its merges too large either.
+// Method: each node replaces the same hundred items while it is cut off, in two partitions.
+#[test]
+fn merges_never_outgrow_the_journal() {
+    // The files have room for four such writes, but not for five.
+    let mut cluster = Cluster::with_journal_files_of(1_536 << 10);
     for partition in 1..=2 {
         cluster.isolated = [1, 2, 3].into();
         for node in 1..=3 {
@@ -71,15 +75,4 @@ fn replace_items_in_partitions(mut cluster: Cluster) {
     let refused = cluster.call(1, request(command(Command::Exchange(1, 1)), Level::One));
     assert!(matches!(refused, Err(Failure::TooLarge(_))), "{refused:?}");
     cluster.call(1, request(command(Command::Take(1_300)), Level::All)).unwrap();
-}
-
-/// Returns a cluster whose journal files have room for four such writes, but not for five.
-fn cluster_with_short_files() -> Cluster {
-    Cluster::with_journal_files_of(1_536 << 10)
-}
-
-// Goal: commands that do not make a state larger cannot make its merges too large either.
-#[test]
-fn merges_never_outgrow_the_journal() {
-    replace_items_in_partitions(cluster_with_short_files());
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_core::{
     Outcome,
     codec::{Decode, Encode},
-    eventual::{Action, Config, Failure, Input, JournalRecord, Level, Machine, Message, Request},
+    eventual::{Action, Failure, Input, JournalRecord, Level, Machine, Message, Request},
     sim::Random,
 };
 
@@ -229,10 +229,12 @@ fn repeats_count_once() {
     cluster.call(2, keyed(Visit(6))).unwrap();
 }
 
-/// Repeats a command after an hour. Node 1, which expires the keys, has another configuration.
-fn visits_after_a_late_repeat(reconfigure: fn(&mut Config)) -> i64 {
+// Goal: one node with a shorter lifetime of keys does not make a repeat count twice.
+// Method: a command is repeated after an hour. Node 1, which expires the keys, keeps them a minute.
+#[test]
+fn longest_key_lifetime_applies() {
     let mut cluster = Cluster::with_rounds();
-    cluster.reconfigure = Some(reconfigure);
+    cluster.reconfigure = Some(|config| config.key_lifetime = Duration::from_secs(60));
     cluster.start(1, Machine::of::<Cart>());
     let visit = request(command(Visit(5)), Level::All);
     let visit = Request { idempotency_key: Some("k".into()), ..visit };
@@ -240,17 +242,7 @@ fn visits_after_a_late_repeat(reconfigure: fn(&mut Config)) -> i64 {
     cluster.elapsed += DAY / 24;
     cluster.run(600);
     cluster.call(2, visit).unwrap();
-    cluster.read(3, Level::All).visits.value()
-}
-
-fn shorten_key_lifetime(config: &mut Config) {
-    config.key_lifetime = Duration::from_secs(60);
-}
-
-// Goal: one node with a shorter lifetime of keys does not make a repeat count twice.
-#[test]
-fn longest_key_lifetime_applies() {
-    assert_eq!(visits_after_a_late_repeat(shorten_key_lifetime), 5);
+    assert_eq!(cluster.read(3, Level::All).visits.value(), 5);
 }
 
 // Goal: no damaged message or journal record makes a replica panic. Method: real

@@ -1,10 +1,7 @@
 //! The rules of views, and those that let replicas forget the marks of deletes and closed writers.
 //! Random runs seldom depend on them.
 
-use consensus_core::{
-    NodeId,
-    eventual::{Action, Failure, Input, Level, Machine, Request},
-};
+use consensus_core::eventual::{Action, Failure, Input, Level, Machine, Request};
 
 use crate::cluster::{Cart, Cluster, Command::*, command, id, request};
 
@@ -88,9 +85,11 @@ fn token_outlives_the_mark() {
     assert_eq!(cluster.call(3, Request { after, ..query }), Err(Failure::Behind));
 }
 
-/// Removes node 3, and restarts node 1. That has the new view, but reads its log from the beginning.
-/// Returns the voters of node 2 afterwards.
-fn voters_after_a_late_log() -> Vec<NodeId> {
+// Goal: a node whose log has not reached the removal of a peer does not bring that peer back.
+// Method: node 3 is removed, and node 1 restarts. That has the new view, but reads its log from the
+// beginning.
+#[test]
+fn removed_node_stays_out() {
     let mut cluster = Cluster::with_rounds();
     let founders = cluster.members.clone();
     cluster.members.voters = [1, 2].map(id).into();
@@ -100,11 +99,5 @@ fn voters_after_a_late_log() -> Vec<NodeId> {
     cluster.start(1, Machine::of::<Cart>());
     cluster.inputs.push_back((1, Input::Metadata(Box::default(), founders)));
     cluster.run(ALL_ROUNDS);
-    cluster.replicas[&2].status().voters
-}
-
-// Goal: a node whose log has not reached the removal of a peer does not bring that peer back.
-#[test]
-fn removed_node_stays_out() {
-    assert_eq!(voters_after_a_late_log(), [1, 2].map(id));
+    assert_eq!(cluster.replicas[&2].status().voters, [1, 2].map(id));
 }

@@ -159,7 +159,7 @@ fn repeated_batch_applies_once() {
 // Goal: if a batch may have been applied, none of its commands is sent under a new number.
 // Method: the answer is lost until the deadline, or cannot be read.
 #[test]
-pub(crate) fn batch_with_unknown_outcome_is_not_split() {
+fn batch_with_unknown_outcome_is_not_split() {
     for answer in [None, Some(&b""[..]), Some(b"\x02\x07")] {
         let mut group = Group::new();
         group.call([add(1), add(2)]);
@@ -201,7 +201,7 @@ fn rest_of_a_batch_is_sent_one_by_one() {
 
 // Goal: a batch ends once its replies are long, and the commands after that change nothing.
 #[test]
-pub(crate) fn batch_ends_after_long_replies() {
+fn batch_ends_after_long_replies() {
     let mut replica = replica::<Pages>(BATCHES_FROM);
     let batch =
         entry(&replica, Batch::encode(&[200_000_usize; 4].map(|length| kv::encode(&length))));
@@ -241,7 +241,7 @@ fn callers_of_batches_are_counted() {
 
 // Goal: before the group is raised, a batch is what it is for the previous release: unreadable.
 #[test]
-pub(crate) fn batch_needs_all_members() {
+fn batch_needs_all_members() {
     let mut replica = replica::<Kv>(BATCHES_FROM - 1);
     let batch = entry(&replica, Batch::encode(&[add(1), add(2)]));
     assert!(replica.check(&batch).is_err());
@@ -251,7 +251,7 @@ pub(crate) fn batch_needs_all_members() {
 
 // Goal: two commands never draw the same random numbers because they were called together.
 #[test]
-pub(crate) fn command_that_reads_its_index_has_its_own_entry() {
+fn command_that_reads_its_index_has_its_own_entry() {
     let mut group = Group::new();
     group.call(["a", "b"].map(|key| kv::encode(&Command::Draw { key: key.to_owned() })));
     group.serve(Some);

@@ -103,7 +103,7 @@ fn request_names_the_oldest_unanswered_one() {
 
 // Goal: if the leader changes, unanswered requests are sent to the new one at once, unchanged.
 #[test]
-pub(crate) fn new_leader_gets_the_same_request() {
+fn new_leader_gets_the_same_request() {
     let mut driver = Driver::in_session();
     driver.call(command());
     let (_, first, request) = driver.one_sent();
@@ -194,7 +194,7 @@ fn first_answer_to_any_attempt_ends_the_call() {
 
 // Goal: a restarted client ignores answers to its previous run, whose attempts had other numbers.
 #[test]
-pub(crate) fn answer_to_previous_run_is_ignored() {
+fn answer_to_previous_run_is_ignored() {
     let mut first = Driver::new();
     first.client.route(Some(id(1)));
     first.call(command());
@@ -214,7 +214,7 @@ pub(crate) fn answer_to_previous_run_is_ignored() {
 
 // Goal: at its deadline, a command is reported as not applied only if no attempt can be in a log.
 #[test]
-pub(crate) fn deadline_error_has_the_right_outcome() {
+fn deadline_error_has_the_right_outcome() {
     let asks = [command, keyed];
     for ask in asks {
         // Never sent, because there is no leader.
@@ -262,7 +262,7 @@ fn overdue_query_is_not_applied() {
 
 // Goal: a full window or disk ends a call at once, unless an earlier attempt may be in a log.
 #[test]
-pub(crate) fn busy_is_reported_unless_an_attempt_is_open() {
+fn busy_is_reported_unless_an_attempt_is_open() {
     let busy = || SubmitError::Busy { limit: 4 };
     for (error, reported) in
         [(busy(), CallError::Busy { limit: 4 }), (SubmitError::StorageFull, CallError::StorageFull)]
@@ -326,7 +326,7 @@ fn expired_session_is_replaced() {
 
 // Goal: a command that may have been applied in an expired session is not sent in a new one.
 #[test]
-pub(crate) fn command_of_expired_session_with_open_attempt_is_unknown() {
+fn command_of_expired_session_with_open_attempt_is_unknown() {
     let mut driver = Driver::in_session();
     let call = driver.call(command());
     let (_, first, _) = driver.one_sent();
@@ -359,7 +359,7 @@ fn rejection_ends_the_call() {
 
 // Goal: a request beyond the session's window is retried: an earlier attempt may get into a log.
 #[test]
-pub(crate) fn refusal_by_the_window_is_retried() {
+fn refusal_by_the_window_is_retried() {
     let mut driver = Driver::in_session();
     let call = driver.call(command());
     let (_, _, request) = driver.one_sent();

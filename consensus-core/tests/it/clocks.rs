@@ -124,7 +124,7 @@ fn time_ahead_of_the_clocks_advances_at_half_speed() {
 // Goal: if the clocks of a small group were behind and are set right, the group uses the right time
 // after a while. The entry that advances the time lets no key and no session expire early.
 #[test]
-pub(crate) fn corrected_clocks_let_nothing_expire() {
+fn corrected_clocks_let_nothing_expire() {
     let mut clocks = clocks(&voters(1), &[]);
     let mut replica = bug::replica(Replica::<Kv>::new(GroupId(1)));
     let mut apply = |envelope| {

@@ -26,7 +26,7 @@ fn apply(replica: &mut Replica<Keyed<Store>>, command: Option<Bytes>) -> Option<
 // after the barrier, and no repeat is executed (EPX-P17).
 // Method: each entry comes first once. Some acknowledge others, share a number, or are much later.
 #[test]
-pub(crate) fn order_of_keys_changes_nothing() {
+fn order_of_keys_changes_nothing() {
     let early = WallTime(1);
     let late = WallTime(2 * SESSION_LIFETIME.as_millis() as u64);
     let request = |key, request, low| Body::InSession {

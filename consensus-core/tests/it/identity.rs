@@ -27,7 +27,7 @@ fn remembered() -> Record {
 // record is known. A node that was restarted with its disk is accepted, and the known process may
 // connect again at any time.
 #[test]
-pub(crate) fn old_disk_is_refused() {
+fn old_disk_is_refused() {
     let record = remembered();
     assert_eq!(record.clone().greet(greeting(2, 31), false), Ok(()));
     assert_eq!(record.clone().greet(greeting(3, 50), false), Ok(()));
@@ -40,7 +40,7 @@ pub(crate) fn old_disk_is_refused() {
 
 // Goal: a second process of a node is refused while the first one is live, and accepted after that.
 #[test]
-pub(crate) fn second_process_is_refused_while_the_first_is_live() {
+fn second_process_is_refused_while_the_first_is_live() {
     let mut record = remembered();
     assert_eq!(record.greet(greeting(3, 60), true), Err(Impostor::Copy));
     assert_eq!(record.greet(greeting(2, 31), true), Ok(()), "the first has several connections");
@@ -51,7 +51,7 @@ pub(crate) fn second_process_is_refused_while_the_first_is_live() {
 // Goal: a journal whose newest segment is empty is refused. A segment gets its length before the
 // first batch is written to it.
 #[test]
-pub(crate) fn newest_segment_has_its_length() {
+fn newest_segment_has_its_length() {
     let config = Config::builder().build().expect("the defaults fit");
     let open = |disk| Journal::open(disk, JournalId(7), config.clone());
     let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");

@@ -96,7 +96,7 @@ fn write(replica: &mut Replica<Pages>, key: &str, length: usize) -> Reply {
 // command then gets the error that it was applied and its reply was dropped, also after a snapshot.
 // Short replies are kept.
 #[test]
-pub(crate) fn key_outlives_its_reply() {
+fn key_outlives_its_reply() {
     const LONG: usize = 1 << 20;
     let mut replica = raised();
     let short = write(&mut replica, "short", SHORT_REPLY_BYTES / 2);
@@ -180,7 +180,7 @@ fn batch(calls: &[(&str, usize)]) -> Bytes {
 // Goal: a key in a batch is the same key as in another batch, in the same one, or in no batch. It
 // also counts for the limit.
 #[test]
-pub(crate) fn keys_count_in_batches() {
+fn keys_count_in_batches() {
     let mut replica = raised();
     write(&mut replica, "a", 1).unwrap();
     let calls = batch(&[("a", 1), ("b", 2), ("", 3), ("b", 2), ("b", 9), ("", 4)]);
@@ -199,7 +199,7 @@ pub(crate) fn keys_count_in_batches() {
 
 // Goal: a replica applies no entry that a member with the previous release could not read.
 #[test]
-pub(crate) fn new_entries_need_all_members() {
+fn new_entries_need_all_members() {
     for command in [batch(&[("a", 1)]), GroupCommand::KeyLifetime(KEY_LIFETIME).encoded().into()] {
         let mut replica = bug::replica(Replica::<Pages>::new(GroupId(3)));
         let mut to = Versions::known(1);
@@ -214,7 +214,7 @@ pub(crate) fn new_entries_need_all_members() {
 // Goal: a new lifetime holds for the stored keys, also after a snapshot of many keys. The forecast
 // follows the last minute.
 #[test]
-pub(crate) fn keys_expire_by_the_lifetime_in_the_log() {
+fn keys_expire_by_the_lifetime_in_the_log() {
     let mut replica = raised();
     let mut saved = Vec::new();
     let hour = KEY_LIFETIME / 24;
@@ -242,7 +242,7 @@ pub(crate) fn keys_expire_by_the_lifetime_in_the_log() {
 
 // Goal: the leader sets a lifetime only if a majority, and each member that is up, has the setting.
 #[test]
-pub(crate) fn key_lifetime_changes_when_members_agree() {
+fn key_lifetime_changes_when_members_agree() {
     let replica = raised();
     let day = KEY_LIFETIME;
     let hour = KEY_LIFETIME / 24;

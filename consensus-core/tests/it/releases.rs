@@ -108,7 +108,7 @@ fn unreadable_entry_is_passed_over() {
 // Goal: a replica of the former program stops at the entry that raises the group to the later
 // version, even if it knows the commands after it.
 #[test]
-pub(crate) fn older_program_stops_where_the_group_is_raised() {
+fn older_program_stops_where_the_group_is_raised() {
     let mut old = replica(former());
     apply(&mut old, raise(1)).expect("it is known").expect("it is applied");
     assert_eq!(apply(&mut old, raise(2)), None);
@@ -120,7 +120,7 @@ pub(crate) fn older_program_stops_where_the_group_is_raised() {
 // Goal: replicas of both programs give the same replies and have the same state until the group is
 // raised. From that entry on, commands behave as in the later version, and new fields are used.
 #[test]
-pub(crate) fn behaviour_changes_at_one_entry() {
+fn behaviour_changes_at_one_entry() {
     let [mut old, mut new] = both();
     for command in [put("1"), append("2"), raise(1), put("3"), append("4")] {
         assert_eq!(apply(&mut old, command.clone()), apply(&mut new, command));
@@ -163,7 +163,7 @@ fn here() -> (NodeId, Membership) {
 // Goal: a leader raises the group to the version that all members know, and only after all members
 // have reported their release. Until then it also refuses this command from another node.
 #[test]
-pub(crate) fn group_is_raised_when_all_members_know_the_version() {
+fn group_is_raised_when_all_members_know_the_version() {
     let replica = replica(Program::of::<Store>());
     let (here, membership) = here();
     let later = Program::of::<Store>();
@@ -190,7 +190,7 @@ pub(crate) fn group_is_raised_when_all_members_know_the_version() {
 // Goal: a leader that cannot take snapshots stops waiting for a member with the earlier release, but
 // only if that member is down, and only after many snapshots and some time.
 #[test]
-pub(crate) fn conversion_ends_without_a_lost_member() {
+fn conversion_ends_without_a_lost_member() {
     let later = Program::of::<Store>();
     let replica = replica(later);
     let (here, membership) = here();
@@ -232,7 +232,7 @@ fn conversion_does_not_wait_when_all_members_are_updated() {
 // leader, even if the version was not raised. A leader whose replica has stopped accepts no
 // commands.
 #[test]
-pub(crate) fn command_unknown_to_a_member_is_refused() {
+fn command_unknown_to_a_member_is_refused() {
     let all = Program::former(1, &[]);
     let (here, membership) = here();
     for program in [Program::of::<Store>(), all] {
@@ -263,7 +263,7 @@ pub(crate) fn command_unknown_to_a_member_is_refused() {
 // Goal: a state with a new encoding is saved only when all members can read it. A program that
 // cannot read it returns an error that says so.
 #[test]
-pub(crate) fn snapshot_is_taken_when_all_members_can_read_it() {
+fn snapshot_is_taken_when_all_members_can_read_it() {
     let mut new = replica(Program::of::<Store>().with_form(2));
     assert!(!new.is_saveable());
     apply(&mut new, raise(2)).expect("it is known").expect("it is applied");

@@ -122,7 +122,7 @@ pub(crate) fn request_of_a_session_applies_once() {
 
 // Goal: the reply to a request is kept until the client acknowledges this very request (SES-P01).
 #[test]
-pub(crate) fn reply_is_kept_until_it_is_acknowledged() {
+fn reply_is_kept_until_it_is_acknowledged() {
     let mut log = Log::new();
     let session = log.open(NOON);
     log.in_session(NOON, session, 1, 1, &add(1)).unwrap();
@@ -135,7 +135,7 @@ pub(crate) fn reply_is_kept_until_it_is_acknowledged() {
 // Goal: it does not matter which replica received a request. After a change of the leader, all
 // replicas know which requests were executed (SES-P01).
 #[test]
-pub(crate) fn sessions_do_not_depend_on_the_receiving_replica() {
+fn sessions_do_not_depend_on_the_receiving_replica() {
     let mut logs = [Log::new(), Log::new()];
     for taker in [0, 1] {
         for (at, log) in logs.iter_mut().enumerate() {
@@ -152,7 +152,7 @@ pub(crate) fn sessions_do_not_depend_on_the_receiving_replica() {
 // Goal: a request that cannot be applied exactly once is not applied at all. Each case has its own
 // error (SES-P03).
 #[test]
-pub(crate) fn refused_requests_change_nothing() {
+fn refused_requests_change_nothing() {
     let mut log = Log::new();
     let session = log.open(NOON);
     log.in_session(NOON, session, 1, 1, &add(1)).unwrap();
@@ -171,7 +171,7 @@ pub(crate) fn refused_requests_change_nothing() {
 // Goal: a session expires a day after its last request, by the time in the log. After that its
 // requests are refused.
 #[test]
-pub(crate) fn session_expires_by_the_time_in_the_log() {
+fn session_expires_by_the_time_in_the_log() {
     let mut log = Log::new();
     let day = SESSION_LIFETIME.as_millis() as u64;
     let session = log.open(NOON);
@@ -203,7 +203,7 @@ pub(crate) fn key_is_valid_for_one_command() {
 // Goal: if a command panics, that is its outcome on every replica. Its changes up to the panic
 // stay, it is not applied again, and later commands are not affected.
 #[test]
-pub(crate) fn panic_is_the_result_of_the_command() {
+fn panic_is_the_result_of_the_command() {
     let mut logs = [Log::new(), Log::new()];
     for log in &mut logs {
         let session = log.open(NOON);
@@ -220,7 +220,7 @@ pub(crate) fn panic_is_the_result_of_the_command() {
 
 // Goal: the time in the log never goes back, even if the clocks that stamp the commands do.
 #[test]
-pub(crate) fn time_never_goes_back() {
+fn time_never_goes_back() {
     let mut log = Log::new();
     let stamp = |key: &str| Command::Stamp { key: key.into() };
     for (key, at, seen) in [("a", 5_000, 5_000), ("b", 3_000, 5_000), ("c", 6_000, 6_000)] {
@@ -317,7 +317,7 @@ pub(crate) fn snapshot_contains_the_sessions() {
 // Goal: after a snapshot, a key still belongs to its command, and expires at the same time
 // (SES-P02).
 #[test]
-pub(crate) fn snapshot_contains_the_keys() {
+fn snapshot_contains_the_keys() {
     let mut log = Log::new();
     let reply = log.keyed(NOON, "k", &add(1));
     let mut restored = log.restored();

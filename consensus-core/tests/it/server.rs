@@ -171,7 +171,7 @@ impl Leader {
 
 // Goal: a read is answered from the state at its index, and not from an earlier one.
 #[test]
-pub(crate) fn read_waits_for_its_index() {
+fn read_waits_for_its_index() {
     let mut leader = Leader::new();
     leader.read_index = Index(3);
     assert_eq!(leader.get(), []);
@@ -180,7 +180,7 @@ pub(crate) fn read_waits_for_its_index() {
 
 // Goal: while a worker has the state, queries and commands wait. Then they see all of it.
 #[test]
-pub(crate) fn calls_wait_for_a_lent_state() {
+fn calls_wait_for_a_lent_state() {
     let mut leader = Leader::new();
     let lent = leader.server.lend();
     assert_eq!((leader.get(), leader.put("b")), (vec![], vec![]));
@@ -190,7 +190,7 @@ pub(crate) fn calls_wait_for_a_lent_state() {
 
 // Goal: the pause of a backup holds back commands, but no queries.
 #[test]
-pub(crate) fn commands_wait_for_a_backup() {
+fn commands_wait_for_a_backup() {
     let mut leader = Leader::new();
     leader.view.is_paused = true;
     assert_eq!((leader.put("b"), leader.step(Input::Tick)), (vec![], vec![]));
@@ -202,7 +202,7 @@ pub(crate) fn commands_wait_for_a_backup() {
 
 // Goal: at the limit, a new idempotency key is refused, and a known one gets its first reply.
 #[test]
-pub(crate) fn new_keys_are_refused_at_the_limit() {
+fn new_keys_are_refused_at_the_limit() {
     let mut leader = Leader::new();
     assert_eq!(leader.put("b"), value("a"));
     assert_eq!(leader.put("c"), [Err(Failure::Refused(SubmitError::TooManyKeys { limit: 3 }))]);
@@ -211,7 +211,7 @@ pub(crate) fn new_keys_are_refused_at_the_limit() {
 
 // Goal: a replica serves while one peer has another state, and stops when a majority has.
 #[test]
-pub(crate) fn diverged_replica_serves_nothing() {
+fn diverged_replica_serves_nothing() {
     let mut leader = Leader::new();
     leader.step(Input::DigestComputed(Some(report(2, 1))));
     leader.step(Input::PeerDigest(id(2), report(2, 2)));
@@ -251,7 +251,7 @@ fn snapshot_ends_a_stop() {
 // Goal: a node with a fast clock starts and is elected at once. A request that arrives before its
 // server knows of that does not get the fast clock's time (seed 456 of Raft, with three nodes).
 #[test]
-pub(crate) fn first_entry_follows_the_clocks_of_the_voters() {
+fn first_entry_follows_the_clocks_of_the_voters() {
     let mut node = Leader::new();
     let replica = Box::new(bug::replica(Replica::<Store>::new(GroupId(1))));
     node.server = Server::new(node.server.config().clone(), replica, &mut Vec::new());

@@ -56,7 +56,7 @@ fn send(from: &mut Store<MemoryDisk>, to: &mut Store<MemoryDisk>, manifest: &Man
 // one is complete or absent. A snapshot that was reported as complete survives the loss of all data
 // that was not synced (7).
 #[test]
-pub(crate) fn whole_snapshot_survives_a_crash() {
+fn whole_snapshot_survives_a_crash() {
     for length in [0, 1, 16, 100] {
         for changes in 0.. {
             let mut disk = MemoryDisk::new();
@@ -84,7 +84,7 @@ pub(crate) fn whole_snapshot_survives_a_crash() {
 // Goal: a state that reads back as another one is not saved. The former snapshot stays, and the
 // error names the field (7).
 #[test]
-pub(crate) fn state_that_reads_back_differently_is_not_saved() {
+fn state_that_reads_back_differently_is_not_saved() {
     let mut disk = MemoryDisk::new();
     let former = encoding::ended(&[("a", Some(1)), ("b", Some(2))]);
     encoding::save(&mut disk, former).expect("it is read back");
@@ -124,7 +124,7 @@ fn snapshot_is_received_in_parts() {
 // Goal: a part is refused if it belongs to another snapshot or another position, or was changed on
 // its way.
 #[test]
-pub(crate) fn part_of_another_snapshot_is_refused() {
+fn part_of_another_snapshot_is_refused() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
     let [first, second] = [4, 5].map(|index| {
         let manifest = write(from.disk_mut(), index, 64).expect("the disk is sound");

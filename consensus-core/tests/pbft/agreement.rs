@@ -21,7 +21,7 @@ use crate::{
 // Goal: whatever the number of replicas, two quorums share more replicas than can be faulty. The
 // correct replicas are a quorum (PBFT-P01).
 #[test]
-pub(crate) fn quorums_share_a_correct_replica() {
+fn quorums_share_a_correct_replica() {
     for replicas in 1..=16 {
         let config = config_in(1, verifier(replicas, 1, "tests", "map"));
         let all = replicas as usize;
@@ -62,7 +62,7 @@ pub(crate) fn forged_messages_are_ignored() {
 // Goal: a backup accepts no batch with a request that its client has not signed, nor one that has a
 // request twice, nor one with another digest.
 #[test]
-pub(crate) fn forged_requests_are_not_executed() {
+fn forged_requests_are_not_executed() {
     let mut forged = batch("a");
     Arc::make_mut(&mut forged.requests[0].body).commands[0] = command("b");
     let mut repeated = batch("a");
@@ -80,7 +80,7 @@ pub(crate) fn forged_requests_are_not_executed() {
 
 // Goal: a primary cannot choose the time that commands see.
 #[test]
-pub(crate) fn wrong_time_is_not_accepted() {
+fn wrong_time_is_not_accepted() {
     let hour = Duration::from_secs(3_600);
     for time in [NOW + hour, NOW - hour, WallTime(0), WallTime(u64::MAX)] {
         let mut replica = Replica::new(2);
@@ -119,7 +119,7 @@ fn record_before(replica: &Replica, is_it: impl Fn(&Message) -> bool) -> Option<
 // Goal: a backup that restarts after its vote still knows the proposal, and votes for no other one
 // (PBFT-P19).
 #[test]
-pub(crate) fn votes_survive_a_restart() {
+fn votes_survive_a_restart() {
     let mut replica = Replica::new(2);
     replica.propose(&batch("a"));
     replica.crash_after(|message| matches!(message, Message::Prepare(_)));
@@ -130,7 +130,7 @@ pub(crate) fn votes_survive_a_restart() {
 // Goal: the proof that a batch is prepared is durable before a replica votes for its decision, and
 // only then its own vote counts.
 #[test]
-pub(crate) fn votes_for_decisions_wait_for_the_disk() {
+fn votes_for_decisions_wait_for_the_disk() {
     let mut replica = Replica::new(2);
     let proposal = replica.propose(&batch("a"));
     replica.prepare(3, proposal);
@@ -146,7 +146,7 @@ pub(crate) fn votes_for_decisions_wait_for_the_disk() {
 // Goal: with four replicas, a batch is prepared once the primary and two backups have accepted it.
 // The primary has no second vote (PBFT-P02, PBFT-P03).
 #[test]
-pub(crate) fn batch_needs_a_quorum() {
+fn batch_needs_a_quorum() {
     let mut replica = Replica::new(2);
     let proposal = replica.propose(&batch("a"));
     assert!(!replica.has_committed());
@@ -159,7 +159,7 @@ pub(crate) fn batch_needs_a_quorum() {
 // Goal: a batch is decided once three of four replicas have voted for the decision, and votes for
 // another batch or of another view do not count (PBFT-P04).
 #[test]
-pub(crate) fn decision_needs_a_quorum() {
+fn decision_needs_a_quorum() {
     let mut replica = Replica::new(2);
     let proposal = replica.propose(&batch("a"));
     replica.prepare(3, proposal);
@@ -178,7 +178,7 @@ pub(crate) fn decision_needs_a_quorum() {
 
 // Goal: a primary that restarts after a proposal uses the next position.
 #[test]
-pub(crate) fn proposals_wait_for_the_disk() {
+fn proposals_wait_for_the_disk() {
     let mut replica = Replica::new(1);
     replica.receive(2, Message::Request(request(2, "a")));
     replica.crash_after(|message| matches!(message, Message::PrePrepare(..)));
@@ -225,7 +225,7 @@ fn backups_accept_more_than_primaries_propose() {
 // Goal: a replica takes a missed decision from any peer, but only with the commits of a quorum, and
 // only the batch that they name.
 #[test]
-pub(crate) fn fetched_decisions_are_verified() {
+fn fetched_decisions_are_verified() {
     let right = decision(1, batch("a"));
     let repeated = CommitProof { commits: vec![right.proof.commits[0].clone(); 3] };
     let mut replica = Replica::new(2);
@@ -256,7 +256,7 @@ fn backups_compare_their_proposals() {
 
 // Goal: a faulty replica cannot get a correct one accused.
 #[test]
-pub(crate) fn false_evidence_is_refused() {
+fn false_evidence_is_refused() {
     let vote = |from, view, name| commit(from, proposal(view, 1, batch(name).digest()));
     let mut replica = Replica::new(2);
     for other in [

@@ -78,7 +78,7 @@ fn checkpoint_is_disputed_without_a_possible_quorum() {
 
 // Goal: a replica forgets its proofs only when a quorum has the decisions on disk (PBFT-P20).
 #[test]
-pub(crate) fn watermark_needs_a_quorum() {
+fn watermark_needs_a_quorum() {
     let mut replica = Replica::new(2);
     let first = replica.propose(&batch("a"));
     replica.prepare(3, first);
@@ -105,7 +105,7 @@ pub(crate) fn watermark_needs_a_quorum() {
 // Goal: a checkpoint is stable once a quorum has the same state. When that is durable, earlier
 // records and snapshots are removed, and the later records are enough for a restart.
 #[test]
-pub(crate) fn checkpoint_needs_a_quorum() {
+fn checkpoint_needs_a_quorum() {
     let mut replica = Replica::new(2);
     let checkpoint = take_snapshot(&mut replica);
     replica.decide(batch("a"));
@@ -134,7 +134,7 @@ pub(crate) fn checkpoint_needs_a_quorum() {
 
 // Goal: a replica fetches only a snapshot that a quorum has signed, and stores no wrong part of it.
 #[test]
-pub(crate) fn wrong_state_is_not_restored() {
+fn wrong_state_is_not_restored() {
     let mut source = with_checkpoint();
     let mut replica = Replica::new(2);
     let stable = source.process.state().stable().clone();

@@ -27,7 +27,7 @@ fn request_of(client: u64, number: u64, entry: Bytes) -> Request {
 // Goal: a request that would stop the replicas or move their time is refused by the primary and
 // the backups alike, and starts no timer (PBFT-P14).
 #[test]
-pub(crate) fn harmful_commands_are_refused() {
+fn harmful_commands_are_refused() {
     let session = SessionId(1);
     let last = RequestId(u64::MAX);
     let entries = [
@@ -56,7 +56,7 @@ pub(crate) fn harmful_commands_are_refused() {
 
 // Goal: backups refuse an entry with several commands, although their program could read it.
 #[test]
-pub(crate) fn commands_share_no_entry() {
+fn commands_share_no_entry() {
     for (command, votes) in [(text("a"), true), (replica::Batch::encode(&[text("a")]), false)] {
         let mut backup = Replica::new(2);
         backup.propose(&batch_of(request_of(4, 1, keyed(command))));
@@ -86,7 +86,7 @@ fn flooding_client_drives_no_timer() {
 // Goal: a request is executed once, even after its client was forgotten, and never after it has
 // expired. A repeated one starts no timer (PBFT-P17).
 #[test]
-pub(crate) fn replayed_requests_are_not_executed() {
+fn replayed_requests_are_not_executed() {
     let mut replica = Replica::new(2);
     assert_eq!(replica.decide(batch("a")).len(), 1);
     assert_eq!(replica.decide(batch("a")), []);
@@ -104,7 +104,7 @@ pub(crate) fn replayed_requests_are_not_executed() {
 
 // Goal: a command in the session of another client reaches no session.
 #[test]
-pub(crate) fn sessions_belong_to_their_clients() {
+fn sessions_belong_to_their_clients() {
     let in_session = |session| Body::InSession {
         session: SessionId(session),
         request: RequestId(1),
@@ -123,7 +123,7 @@ pub(crate) fn sessions_belong_to_their_clients() {
 
 // Goal: two commands under one idempotency key differ, although their clients claim one digest.
 #[test]
-pub(crate) fn key_digests_are_derived() {
+fn key_digests_are_derived() {
     let mut replica = Replica::new(2);
     let [a, again, b] = [(1, "a"), (3, "a"), (4, "b")].map(|(client, name)| {
         let entries = replica.decide(batch_of(request(client, name)));
@@ -135,7 +135,7 @@ pub(crate) fn key_digests_are_derived() {
 
 // Goal: the versions are raised once two of four replicas have sent the same command.
 #[test]
-pub(crate) fn one_replica_raises_no_version() {
+fn one_replica_raises_no_version() {
     let mut replica = Replica::new(2);
     for (from, number, field, entries) in
         [(4, 1, "lie", 0), (4, 2, "lie", 0), (1, 1, "a", 0), (3, 1, "a", 1)]
@@ -150,7 +150,7 @@ pub(crate) fn one_replica_raises_no_version() {
 
 // Goal: a read is answered at the position of a request that was signed after it (PBFT-P16).
 #[test]
-pub(crate) fn reads_go_through_the_log() {
+fn reads_go_through_the_log() {
     let read = |ticket| {
         Input::Control(Control::Read(vec![Read {
             ticket: Ticket(ticket),
@@ -179,7 +179,7 @@ fn reply_to(request: &Request, answer: &'static str) -> Reply {
 
 // Goal: a remote client accepts a reply once two of four replicas have signed it for this request.
 #[test]
-pub(crate) fn reply_needs_a_correct_replica() {
+fn reply_needs_a_correct_replica() {
     let client = RemoteClient::new(signer(CLIENT), 1);
     let mut client = client;
     client.push(Attempted {

@@ -132,7 +132,7 @@ fn has_approved(replica: &Replica) -> bool {
 
 // Goal: faulty replicas alone cause no change, and a primary cannot prevent one.
 #[test]
-pub(crate) fn stop_needs_a_quorum_of_approvals() {
+fn stop_needs_a_quorum_of_approvals() {
     let mut replica = Replica::new(2);
     let next = next_keyring();
     let mut for_other_keys = stop(&keyring(2, &[1, 2, 3, 6]), &[1, 3, 4]);
@@ -155,7 +155,7 @@ pub(crate) fn stop_needs_a_quorum_of_approvals() {
 
 // Goal: a replica approves only what its owner has approved, and only after a trial checkpoint.
 #[test]
-pub(crate) fn approval_follows_a_trial() {
+fn approval_follows_a_trial() {
     let mut replica = Replica::new(2);
     request_replacement(&mut replica);
     let error = SubmitError::from(ChangeError::NotApproved);
@@ -183,7 +183,7 @@ pub(crate) fn approval_follows_a_trial() {
 
 // Goal: a replica approves no keyring that changes several members, even if its owner lists one.
 #[test]
-pub(crate) fn one_member_changes_at_a_time() {
+fn one_member_changes_at_a_time() {
     for (members, is_approved) in [([1, 2, 3, 5], true), ([1, 2, 5, 6], false)] {
         let mut replica = Replica::new(2);
         approve(&mut replica, 2, keyring(2, &members));
@@ -235,7 +235,7 @@ fn rotation_to_a_missing_secret_is_not_approved() {
 
 // Goal: of two competing keyrings, the first one in the log counts. Nothing after it is executed.
 #[test]
-pub(crate) fn first_stop_ends_the_epoch() {
+fn first_stop_ends_the_epoch() {
     let mut replica = Replica::new(2);
     let competing = keyring(2, &[1, 2, 3, 6]);
     approve(&mut replica, 2, Arc::clone(&competing));
@@ -251,7 +251,7 @@ pub(crate) fn first_stop_ends_the_epoch() {
 // Goal: a stopped replica answers no read, and suspects no primary. It signs its calls again in the
 // next epoch.
 #[test]
-pub(crate) fn calls_wait_for_the_next_epoch() {
+fn calls_wait_for_the_next_epoch() {
     let mut replica = Replica::new(2);
     execute_stop(&mut replica, &next_keyring());
     let checkpoint = save_snapshot(&mut replica);
@@ -268,7 +268,7 @@ pub(crate) fn calls_wait_for_the_next_epoch() {
 
 // Goal: a replica that has voted in an epoch never returns to the one before it.
 #[test]
-pub(crate) fn epoch_survives_a_restart() {
+fn epoch_survives_a_restart() {
     let mut replica = switched(2, &next_keyring());
     replica.crash_after(|message| matches!(message, Message::Executed(_)));
     assert_eq!(epoch(&replica), 2);
@@ -279,7 +279,7 @@ pub(crate) fn epoch_survives_a_restart() {
 
 // Goal: what an epoch has decided after its stop, or decides later, does not count in the next one.
 #[test]
-pub(crate) fn votes_count_only_in_their_epoch() {
+fn votes_count_only_in_their_epoch() {
     let mut replica = Replica::new(2);
     execute_stop(&mut replica, &next_keyring());
     let checkpoint = save_snapshot(&mut replica);
@@ -313,7 +313,7 @@ fn forgeries(valid: &Succession) -> Vec<Succession> {
 // Goal: a replica that has missed a change, and a new one, follow only a proof that a quorum of the
 // previous epoch has signed.
 #[test]
-pub(crate) fn forged_proofs_are_refused() {
+fn forged_proofs_are_refused() {
     let valid = succession_of(&mut switched(2, &next_keyring()));
     let new = Replica::joining(5, &[keyring(1, &[1, 2, 3, 4]), next_keyring()]);
     for mut replica in [Replica::new(3), new] {
@@ -330,7 +330,7 @@ pub(crate) fn forged_proofs_are_refused() {
 
 // Goal: the thief of all keys of an epoch that has ended cannot give a replica another state.
 #[test]
-pub(crate) fn retired_keys_prove_nothing() {
+fn retired_keys_prove_nothing() {
     let latest = keyring(3, &[1, 2, 5, 6]);
     let forged = succession_of(&mut switched(2, &latest));
     let mut new = Replica::joining(6, &[keyring(1, &[1, 2, 3, 4]), next_keyring(), latest]);
@@ -352,7 +352,7 @@ pub(crate) fn retired_keys_prove_nothing() {
 // Goal: a change is done only when a quorum of the new replicas has the state. Until then, the
 // outgoing replica is a member that serves its snapshot, but does not vote.
 #[test]
-pub(crate) fn outgoing_replica_stays_for_the_joint_phase() {
+fn outgoing_replica_stays_for_the_joint_phase() {
     let mut outgoing = switched(4, &next_keyring());
     assert!(!outgoing.has_sent(|sent| matches!(sent, Message::Executed(_))));
     let snapshot = outgoing.process.state().stable().checkpoint().expect("it is sealed").snapshot;

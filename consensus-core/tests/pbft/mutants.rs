@@ -2,7 +2,7 @@
 
 use consensus_core::{mutants::Bug, pbft::Mutant};
 
-use crate::active_bug;
+use crate::{active_bug, agreement, epochs, views};
 
 // Goal: each rule is tested by the test that its bug names, which fails if the rule is broken.
 #[test]
@@ -20,19 +20,12 @@ fn tests_find_bugs() {
 
 /// Returns the test of the rule that a bug breaks.
 fn test(mutant: Mutant) -> fn() {
-    macro_rules! named {
-        ($($file:ident::$test:ident),+ $(,)?) => {
-            match mutant.test() {
-                $(stringify!($test) => crate::$file::$test,)+
-                other => panic!("{other} is no test"),
-            }
-        };
+    match mutant.test() {
+        "forged_messages_are_ignored" => agreement::forged_messages_are_ignored,
+        "second_proposal_is_refused" => agreement::second_proposal_is_refused,
+        "client_follows_the_proofs" => epochs::client_follows_the_proofs,
+        "decision_survives_a_view_change" => views::decision_survives_a_view_change,
+        "lying_new_view_is_refused" => views::lying_new_view_is_refused,
+        other => panic!("{other} is no test"),
     }
-    named!(
-        agreement::forged_messages_are_ignored,
-        agreement::second_proposal_is_refused,
-        epochs::client_follows_the_proofs,
-        views::decision_survives_a_view_change,
-        views::lying_new_view_is_refused,
-    )
 }

@@ -107,7 +107,7 @@ fn accepts_new_view(new_view: NewView) -> bool {
 
 // Goal: if two views have prepared different batches at a position, the later view's is kept.
 #[test]
-pub(crate) fn latest_prepared_batch_is_kept() {
+fn latest_prepared_batch_is_kept() {
     assert!(accepts_new_view(third_view(&batch("b"))));
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn lying_new_view_is_refused() {
 // Goal: a view change counts only if it proves what it tells (PBFT-P07).
 // Method: replica 4 tells of a batch for which it has only its own vote.
 #[test]
-pub(crate) fn unproven_view_change_is_refused() {
+fn unproven_view_change_is_refused() {
     let mut unproven = prepared(proposal(0, 1, batch("a").digest()));
     unproven.prepares.truncate(1);
     let mut replica = Replica::new(2);
@@ -146,7 +146,7 @@ fn last_view_is_never_left() {
 
 // Goal: a single replica cannot make others change their view (PBFT-P22).
 #[test]
-pub(crate) fn one_replica_changes_no_view() {
+fn one_replica_changes_no_view() {
     let mut replica = Replica::new(2);
     for view in [5, 9] {
         replica.receive(3, Message::ViewChange(view_change(3, view, Vec::new())));
@@ -226,7 +226,7 @@ fn wrong_clocks_reset_the_timeout() {
 
 // Goal: a replica that restarts after its view change votes no more in the earlier view.
 #[test]
-pub(crate) fn view_changes_survive_a_restart() {
+fn view_changes_survive_a_restart() {
     let mut replica = Replica::new(3);
     replica.leave_for(1);
     replica.crash_after(|message| matches!(message, Message::ViewChange(_)));
@@ -237,7 +237,7 @@ pub(crate) fn view_changes_survive_a_restart() {
 // Goal: a view begins after the highest watermark, with the batches of all view changes (PBFT-P06).
 // Its primary cannot use an earlier position, even at a backup that has not executed it.
 #[test]
-pub(crate) fn new_view_closes_earlier_positions() {
+fn new_view_closes_earlier_positions() {
     let digest = batch("a").digest();
     let ahead =
         config(1).sign(ViewChange { view: View(1), watermark: watermark(4), prepared: Vec::new() });

@@ -52,7 +52,7 @@ fn scan(node: &Node, start: &str) -> Option<(String, Option<String>)> {
 
 // Goal: a command waits for the raise, so that its effects are stored.
 #[test]
-pub(crate) fn effects_wait_for_all_members() {
+fn effects_wait_for_all_members() {
     let mut node = Node::before_raise(1);
     node.run("a", [timer(1, 0)]);
     node.raise();
@@ -62,7 +62,7 @@ pub(crate) fn effects_wait_for_all_members() {
 
 // Goal: one timer is due after its leader has died, and one while all nodes are down. Both fire.
 #[test]
-pub(crate) fn timer_survives_its_leader_and_restarts() {
+fn timer_survives_its_leader_and_restarts() {
     let mut node = Node::new(1);
     node.run("a", [timer(1, 2_000), timer(2, 60_000)]);
     node.restart(0);
@@ -85,7 +85,7 @@ fn timer_fires_once_for_two_proposals() {
 
 // Goal: neither after a restart, nor if a timer of the same entry has cancelled or replaced it.
 #[test]
-pub(crate) fn cancelled_timer_never_fires() {
+fn cancelled_timer_never_fires() {
     let mut node = Node::new(1);
     node.run(
         "a",
@@ -152,7 +152,7 @@ fn elections_extend_no_lease() {
 
 // Goal: a lease ends during an election. The renewal that has waited comes first.
 #[test]
-pub(crate) fn waiting_renewal_precedes_the_expiry() {
+fn waiting_renewal_precedes_the_expiry() {
     let mut node = Node::new(1);
     node.run("a", [timer(1, 1_000)]);
     node.restart(1_500);
@@ -164,7 +164,7 @@ pub(crate) fn waiting_renewal_precedes_the_expiry() {
 
 // Goal: a locked state delays only its own timers. They come before a later transaction.
 #[test]
-pub(crate) fn timer_waits_for_a_lock() {
+fn timer_waits_for_a_lock() {
     let mut node = Node::new(1);
     node.run("a", [timer(1, 100)]);
     node.run("b", [timer(2, 100)]);
@@ -179,7 +179,7 @@ pub(crate) fn timer_waits_for_a_lock() {
 
 // Goal: the commit gets the numbers of the trial, also after a restart, and no other command does.
 #[test]
-pub(crate) fn transaction_has_effects_only_at_its_commit() {
+fn transaction_has_effects_only_at_its_commit() {
     let mut node = Node::new(1);
     let first = node.tables().counter() + 1;
     node.prepare(1, "a", [Number, Emit(1)]);
@@ -206,7 +206,7 @@ fn repeat_has_no_effects() {
 
 // Goal: by a command or from outside. A refused command creates no key, but did before the raise.
 #[test]
-pub(crate) fn deleted_key_has_no_state_and_no_timers() {
+fn deleted_key_has_no_state_and_no_timers() {
     let mut node = Node::before_raise(1);
     node.commit(command("o", [Require])).unwrap();
     node.raise();
@@ -237,7 +237,7 @@ fn scan_waits_at_a_locked_key() {
 // Goal: a subscriber resumes within the events of one entry, on a node that has installed a
 // snapshot. A node that lags gives it nothing.
 #[test]
-pub(crate) fn pages_of_events_have_no_gaps() {
+fn pages_of_events_have_no_gaps() {
     let mut node = Node::new(1);
     let mut cursor = 0;
     let mut read = Vec::<u64>::new();
@@ -256,7 +256,7 @@ pub(crate) fn pages_of_events_have_no_gaps() {
 
 // Goal: a deletion at the edge of retention is delivered. One event later, the cursor is too old.
 #[test]
-pub(crate) fn dropped_events_are_reported() {
+fn dropped_events_are_reported() {
     let mut node = Node::new(1);
     let cursor = node.tables().counter();
     node.run("a", [Delete]);
@@ -271,7 +271,7 @@ pub(crate) fn dropped_events_are_reported() {
 // Goal: after a restore, old cursors are too old, and numbers are above those of the old cluster.
 // Timers, sinks and singletons wait for the operator.
 #[test]
-pub(crate) fn restore_raises_numbers_and_suspends() {
+fn restore_raises_numbers_and_suspends() {
     let mut node = Node::new(1);
     node.run("a", [timer(1, 100), Mail(1), Emit(1)]);
     let mut backup = node.saved();
@@ -296,7 +296,7 @@ pub(crate) fn restore_raises_numbers_and_suspends() {
 // Goal: a paused task goes on after the next one has begun. Its command is refused, and does not
 // use up its idempotency key.
 #[test]
-pub(crate) fn old_token_is_refused() {
+fn old_token_is_refused() {
     let mut node = Node::new(1);
     let [old, new] = [(); 2].map(|()| node.order(EffectCommand::Claim("s".into())));
     node.restart(0);
@@ -342,7 +342,7 @@ pub(crate) fn message_is_applied_once_although_answers_are_lost() {
 
 // Goal: a delivery is not committed. Its repeat is applied, without a message that was dropped.
 #[test]
-pub(crate) fn failed_delivery_is_repeated() {
+fn failed_delivery_is_repeated() {
     let (mut from, mut to) = (Node::new(1), Node::new(9));
     from.run("a", [tell("x", 1), tell("x", 2), tell("x", 3)]);
     let id = from.deliveries.remove(0).id;
@@ -354,7 +354,7 @@ pub(crate) fn failed_delivery_is_repeated() {
 
 // Goal: two groups send messages with the same revision. Both are applied.
 #[test]
-pub(crate) fn senders_are_told_apart() {
+fn senders_are_told_apart() {
     let mut to = Node::new(9);
     for group in [1, 2] {
         let mut from = Node::new(group);
@@ -366,7 +366,7 @@ pub(crate) fn senders_are_told_apart() {
 
 // Goal: messages from a locked one on are applied after the transaction.
 #[test]
-pub(crate) fn delivery_stops_at_a_lock() {
+fn delivery_stops_at_a_lock() {
     let (mut from, mut to) = (Node::new(1), Node::new(9));
     to.prepare(1, "y", [Note(0)]);
     from.run("a", [tell("x", 1), tell("y", 2), tell("x", 3)]);
@@ -378,7 +378,7 @@ pub(crate) fn delivery_stops_at_a_lock() {
 
 // Goal: it stays until a retry succeeds, or until it is dropped. Later messages go on.
 #[test]
-pub(crate) fn refused_message_becomes_a_dead_letter() {
+fn refused_message_becomes_a_dead_letter() {
     let (mut from, mut to) = (Node::new(1), Node::new(9));
     from.run(
         "a",
@@ -421,7 +421,7 @@ fn timers_wait_for_room_in_the_outbox() {
 
 // Goal: a member that replays the log calls no sink. The leader has one call for each sending key.
 #[test]
-pub(crate) fn only_the_leader_calls_sinks() {
+fn only_the_leader_calls_sinks() {
     let mut node = Node::new(1);
     node.route(2);
     node.commit(command("a", [Mail(1), Mail(2)])).unwrap();

@@ -64,7 +64,7 @@ fn crash_anywhere_in_any_graph() {
 // Goal: a step is undone after all steps that depend on it, even if they depend on it only through
 // steps without an effect.
 #[test]
-pub(crate) fn undo_runs_backwards() {
+fn undo_runs_backwards() {
     let mut harness = Harness::begin(graph("a b?<a c<b d<c"));
     harness.play(&|step| step == "d", None);
     assert_eq!(harness.done, ["a", "b", "c", "undo c", "undo a"]);
@@ -124,7 +124,7 @@ fn crash_before_the_request_is_sent() {
 
 // Goal: no request is sent before it is in the log.
 #[test]
-pub(crate) fn intent_before_call() {
+fn intent_before_call() {
     let mut harness = Harness::begin(graph("a"));
     harness.step(Event::Tick);
     assert!(harness.requests().is_empty());
@@ -159,7 +159,7 @@ fn corrupt_record_is_refused() {
 
 // Goal: a gap in a log is detected both when a record is appended and when the log is read.
 #[test]
-pub(crate) fn gap_is_refused() {
+fn gap_is_refused() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     harness.serve("a");

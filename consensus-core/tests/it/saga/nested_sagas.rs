@@ -79,7 +79,7 @@ impl SagaStore {
 // Goal: a repeated request for a step, from any executor, finds the existing saga with its
 // progress.
 #[test]
-pub(crate) fn repeated_request_starts_no_second_saga() {
+fn repeated_request_starts_no_second_saga() {
     let mut store = SagaStore::new();
     store.start(OUTER, "");
     store.write(OUTER, Record::Intended(STEP));
@@ -94,7 +94,7 @@ pub(crate) fn repeated_request_starts_no_second_saga() {
 // Goal: a request starts no saga if the step is already resolved, if its executor was replaced, or
 // if it belongs to an earlier round.
 #[test]
-pub(crate) fn late_request_starts_no_saga() {
+fn late_request_starts_no_saga() {
     for late in [
         Record::Done { step: STEP, output: Bytes::new(), attempts: 1 },
         Record::Rejected { step: STEP, cause: Bytes::new(), attempts: 1 },
@@ -136,7 +136,7 @@ fn each_round_of_a_step_is_a_saga() {
 // Goal: if one attempt at a step is refused because a key is locked, a later attempt is refused,
 // too, even if the key is free by then. The rejection may not be in the log yet.
 #[test]
-pub(crate) fn refused_step_stays_refused() {
+fn refused_step_stays_refused() {
     let mut store = SagaStore::new();
     store.start(OTHER, "a");
     store.start(OUTER, "");
@@ -152,7 +152,7 @@ pub(crate) fn refused_step_stays_refused() {
 // Goal: a nested saga that has ended is kept with its log, so that a repeated request finds it and
 // it can be undone. It is removed together with its parent.
 #[test]
-pub(crate) fn ended_nested_saga_is_kept_for_its_parent() {
+fn ended_nested_saga_is_kept_for_its_parent() {
     let mut store = SagaStore::new();
     store.start(OUTER, "");
     store.write(OUTER, Record::Intended(STEP));
@@ -173,7 +173,7 @@ pub(crate) fn ended_nested_saga_is_kept_for_its_parent() {
 
 // Goal: a saga holds its keys while it is being undone.
 #[test]
-pub(crate) fn keys_are_held_during_undo() {
+fn keys_are_held_during_undo() {
     let mut store = SagaStore::new();
     store.start(OUTER, "a");
     store.start(OTHER, "a");
@@ -191,7 +191,7 @@ pub(crate) fn keys_are_held_during_undo() {
 // Goal: a saga does not begin before an earlier one that needs the same key, even if the earlier
 // one also waits for another key.
 #[test]
-pub(crate) fn keys_are_granted_in_order() {
+fn keys_are_granted_in_order() {
     let mut store = SagaStore::new();
     let last = SagaId(3);
     store.start(OUTER, "a");
@@ -207,7 +207,7 @@ pub(crate) fn keys_are_granted_in_order() {
 // Goal: two sagas hold one key each, and each has a step that needs the key of the other. The
 // second step is refused, and the first one gets its key when the other saga has ended.
 #[test]
-pub(crate) fn deadlock_is_refused() {
+fn deadlock_is_refused() {
     let mut store = SagaStore::new();
     for (saga, key) in [(OUTER, "a"), (OTHER, "b")] {
         store.start(saga, key);
@@ -222,7 +222,7 @@ pub(crate) fn deadlock_is_refused() {
 
 // Goal: the keys of a nested saga are held until its parent has ended.
 #[test]
-pub(crate) fn keys_of_a_nested_saga_are_held_for_its_parent() {
+fn keys_of_a_nested_saga_are_held_for_its_parent() {
     let mut store = SagaStore::new();
     store.start(OUTER, "a");
     store.write(OUTER, Record::Intended(STEP));
@@ -238,7 +238,7 @@ pub(crate) fn keys_of_a_nested_saga_are_held_for_its_parent() {
 // Goal: if an operator abandons a saga while one of its nested sagas is running, all keys stay
 // locked until that one has ended, including keys that it requests later.
 #[test]
-pub(crate) fn keys_stay_locked_after_the_parent_is_abandoned() {
+fn keys_stay_locked_after_the_parent_is_abandoned() {
     let mut store = SagaStore::new();
     store.start(OUTER, "a");
     store.write(OUTER, Record::Intended(STEP));
@@ -259,7 +259,7 @@ pub(crate) fn keys_stay_locked_after_the_parent_is_abandoned() {
 // Goal: a saga that is cancelled while it waits for a key does not begin when the key is free, even
 // if its parent continues.
 #[test]
-pub(crate) fn cancelled_saga_does_not_begin() {
+fn cancelled_saga_does_not_begin() {
     let mut store = SagaStore::new();
     store.start(OTHER, "a");
     store.start(OUTER, "");

@@ -151,7 +151,7 @@ fn needed_step_cannot_be_skipped() {
 
 // Goal: the pivot begins when all steps before it are done, even those that it does not name.
 #[test]
-pub(crate) fn pivot_waits_for_all() {
+fn pivot_waits_for_all() {
     let mut harness = Harness::begin(graph("a b c!<a"));
     harness.append();
     harness.serve("a");
@@ -197,7 +197,7 @@ fn lost_pivot_waits_for_an_operator() {
 
 // Goal: a saga can be cancelled once, and only before the pivot was requested.
 #[test]
-pub(crate) fn cancel_before_pivot_only() {
+fn cancel_before_pivot_only() {
     let mut harness = Harness::begin(graph("a b!<a"));
     harness.append();
     harness.serve("a");
@@ -218,7 +218,7 @@ pub(crate) fn cancel_before_pivot_only() {
 // is undone, and is refused if its request arrives later.
 // Method: cancel once before the step is requested again, and once with another executor.
 #[test]
-pub(crate) fn cancelled_saga_requests_no_more_steps() {
+fn cancelled_saga_requests_no_more_steps() {
     let mut harness = Harness::begin(graph("a b"));
     harness.append();
     harness.serve("a");
@@ -248,7 +248,7 @@ pub(crate) fn cancelled_saga_requests_no_more_steps() {
 // Method: use each graph of four steps, and crash after each record, both before and during the
 // undo.
 #[test]
-pub(crate) fn completed_saga_is_revoked() {
+fn completed_saga_is_revoked() {
     for (text, crash_at) in all_of_four().flat_map(|text| (0..20).map(move |at| (text.clone(), at)))
     {
         let mut harness = Harness::begin(graph(&text));

@@ -19,7 +19,7 @@ fn counts(harness: &Harness) -> Vec<(&str, Op, u32)> {
 
 // Goal: all attempts at a step have the same key.
 #[test]
-pub(crate) fn retry_has_the_same_key() {
+fn retry_has_the_same_key() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let first = harness.pick("a");
@@ -33,7 +33,7 @@ pub(crate) fn retry_has_the_same_key() {
 // Goal: nothing is undone while the outcome of a requested step is unknown. Then that step is
 // undone, too.
 #[test]
-pub(crate) fn unknown_is_resolved_first() {
+fn unknown_is_resolved_first() {
     let mut harness = Harness::begin(graph("a b"));
     harness.append();
     let b = harness.pick("b");
@@ -51,7 +51,7 @@ pub(crate) fn unknown_is_resolved_first() {
 
 // Goal: a step without any answer to all its attempts is undone as well.
 #[test]
-pub(crate) fn lost_step_is_undone() {
+fn lost_step_is_undone() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let call = harness.pick("a");
@@ -71,7 +71,7 @@ pub(crate) fn lost_step_is_undone() {
 // Goal: an unknown outcome does not count as a rejection. The step is requested again, and its
 // result counts.
 #[test]
-pub(crate) fn unknown_is_not_rejected() {
+fn unknown_is_not_rejected() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let call = harness.pick("a");

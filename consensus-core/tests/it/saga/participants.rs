@@ -35,7 +35,7 @@ fn done(text: &'static str) -> Answer {
 // Goal: if a reply is lost, the step is executed only once, and the repeated request gets the same
 // answer.
 #[test]
-pub(crate) fn reply_lost_effect_once() {
+fn reply_lost_effect_once() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let call = harness.pick("a");
@@ -49,7 +49,7 @@ pub(crate) fn reply_lost_effect_once() {
 
 // Goal: the steps of a running saga are remembered when earlier sagas have ended.
 #[test]
-pub(crate) fn steps_of_running_sagas_are_remembered() {
+fn steps_of_running_sagas_are_remembered() {
     let mut barrier = barrier();
     for place in [1, 2] {
         let of = Request { age: aged(place, 1), ..request(key(Op::Action), EPOCH) };
@@ -63,7 +63,7 @@ pub(crate) fn steps_of_running_sagas_are_remembered() {
 
 // Goal: a request for a step is refused if it arrives again after the step's compensation.
 #[test]
-pub(crate) fn action_after_undo_is_refused() {
+fn action_after_undo_is_refused() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     barrier.finish(request(key(Op::Action), EPOCH), None);
@@ -78,7 +78,7 @@ pub(crate) fn action_after_undo_is_refused() {
 // Goal: a compensation that arrives before its step undoes nothing, and the step is refused from
 // then on.
 #[test]
-pub(crate) fn undo_before_action_undoes_nothing() {
+fn undo_before_action_undoes_nothing() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Sealed);
@@ -132,7 +132,7 @@ fn refused_undo_runs_again_in_its_next_round() {
 
 // Goal: an executor that was replaced cannot append to the log.
 #[test]
-pub(crate) fn replaced_executor_cannot_append() {
+fn replaced_executor_cannot_append() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     let old = harness.epoch;
@@ -147,7 +147,7 @@ pub(crate) fn replaced_executor_cannot_append() {
 
 // Goal: a participant that has received a request from the next executor refuses the previous one.
 #[test]
-pub(crate) fn replaced_executor_is_refused_by_participants() {
+fn replaced_executor_is_refused_by_participants() {
     let mut barrier = barrier();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), Epoch(4)) };
     assert_eq!(barrier.admit(other), Admission::Run(None));

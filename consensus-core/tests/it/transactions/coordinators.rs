@@ -45,7 +45,7 @@ const TWO_AT_ONCE: [Effect; 2] = [
 
 // Goal: participants are told to commit only when the home has stored the decision (TPC-P01).
 #[test]
-pub(crate) fn participants_commit_after_the_decision_is_stored() {
+fn participants_commit_after_the_decision_is_stored() {
     let mut script = Script::start(&TWO, &TWO_AT_ONCE);
     script.on(yes(1), &[]);
     script.on(yes(0), &[Effect::Commit]);
@@ -56,7 +56,7 @@ pub(crate) fn participants_commit_after_the_decision_is_stored() {
 
 // Goal: a vote that arrives twice counts once (TPC-P05).
 #[test]
-pub(crate) fn each_participant_votes_once() {
+fn each_participant_votes_once() {
     let roles = [Role::Group, Role::Group];
     let mut script = Script::start(&roles, &TWO_AT_ONCE);
     script.on(yes(0), &[]);
@@ -67,7 +67,7 @@ pub(crate) fn each_participant_votes_once() {
 // Goal: the home is told to forget the decision when all participants have carried it out
 // (TPC-P04).
 #[test]
-pub(crate) fn decision_is_forgotten_after_all_answers() {
+fn decision_is_forgotten_after_all_answers() {
     let mut script = Script::start(&TWO, &TWO_AT_ONCE);
     script.on(yes(0), &[]);
     script.on(yes(1), &[Effect::Commit]);
@@ -84,7 +84,7 @@ pub(crate) fn decision_is_forgotten_after_all_answers() {
 // Goal: a vote that arrives after the decision to abort changes nothing. The participant is told to
 // abort again, because it may have prepared its branch after the first message (scenario 41).
 #[test]
-pub(crate) fn late_vote_changes_nothing() {
+fn late_vote_changes_nothing() {
     let mut script = Script::start(&TWO, &TWO_AT_ONCE);
     let conflict = Effect::Answer(Verdict::Conflict);
     script.on(Event::Voted(0, Vote::Conflict), &[conflict, Effect::Finish(1, ABORT)]);
@@ -98,7 +98,7 @@ pub(crate) fn late_vote_changes_nothing() {
 // told that the result is unknown. The home keeps no record if there are no other participants, and
 // it forgets the record when its leader has finished the transaction.
 #[test]
-pub(crate) fn transaction_without_a_record_may_be_committed() {
+fn transaction_without_a_record_may_be_committed() {
     let unknown = Effect::Answer(Verdict::Unknown);
     let mut script = Script::start(&[Role::Home], &[Effect::Commit]);
     script.on(Event::Decided(Vote::Lost), &[unknown]);
@@ -124,7 +124,7 @@ fn lost_decision_is_resolved() {
 // Goal: reads are checked when everything else is locked, also what the home changes. So there is a
 // moment at which all reads are valid and all locks are held.
 #[test]
-pub(crate) fn home_is_locked_before_reads_are_checked() {
+fn home_is_locked_before_reads_are_checked() {
     let roles = [Role::Reader, Role::Group, Role::Home];
     let mut script = Script::start(&roles, &[Effect::Read(0)]);
     script.on(yes(0), &[prepare(1, true)]);
@@ -135,7 +135,7 @@ pub(crate) fn home_is_locked_before_reads_are_checked() {
 
 // Goal: a transaction whose reads have changed is aborted, and its home unlocked (TPC-P08).
 #[test]
-pub(crate) fn reads_are_checked_before_the_decision() {
+fn reads_are_checked_before_the_decision() {
     let mut script = Script::start(&[Role::Reader, Role::Home], &[Effect::Read(0)]);
     script.on(yes(0), &[prepare(1, true)]);
     script.on(yes(1), &[Effect::Check(0)]);
@@ -155,7 +155,7 @@ pub(crate) fn reads_are_checked_before_the_decision() {
 // waits for each. Services always come first, and always wait. So transactions never wait for each
 // other in a cycle.
 #[test]
-pub(crate) fn locks_are_taken_in_order_after_a_conflict() {
+fn locks_are_taken_in_order_after_a_conflict() {
     let roles = [Role::Service, Role::Group, Role::Group, Role::Home];
     let mut script = Script::start_with(&roles, false, false, &[prepare(0, true)]);
     script.on(yes(0), &[prepare(1, false), prepare(2, false)]);
@@ -167,7 +167,7 @@ pub(crate) fn locks_are_taken_in_order_after_a_conflict() {
 
 // Goal: a transaction does not wait at its home while it holds the lock of a later group.
 #[test]
-pub(crate) fn commit_waits_only_at_the_last_group() {
+fn commit_waits_only_at_the_last_group() {
     assert!(Script::start(&[Role::Group, Role::Home], &[prepare(0, true)]).0.may_commit_wait());
     assert!(!Script::start(&[Role::Home, Role::Group], &[prepare(1, true)]).0.may_commit_wait());
 }

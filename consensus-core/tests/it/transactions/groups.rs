@@ -22,7 +22,7 @@ const OTHER: TransactionId = TransactionId(8);
 // Goal: a transaction that needs a locked account waits or gets a conflict, as requested. Others
 // are not affected.
 #[test]
-pub(crate) fn locked_part_is_refused_or_waited_for() {
+fn locked_part_is_refused_or_waited_for() {
     let mut group = Group::new(1);
     assert_eq!(
         group.prepare(ID, vec![deposit("a", 1)]),
@@ -45,7 +45,7 @@ pub(crate) fn locked_part_is_refused_or_waited_for() {
 
 // Goal: a command without a transaction waits until the account is free, and is applied then.
 #[test]
-pub(crate) fn command_waits_for_the_decision() {
+fn command_waits_for_the_decision() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![withdraw("a", 100)]);
     assert_eq!(group.command("a", Command::Withdraw { amount: 1 }), Err(Rejection::Locked));
@@ -59,7 +59,7 @@ pub(crate) fn command_waits_for_the_decision() {
 
 // Goal: a batch ends before a command whose account is locked, and its reply says so.
 #[test]
-pub(crate) fn batch_ends_at_a_locked_command() {
+fn batch_ends_at_a_locked_command() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![withdraw("a", 100)]);
     let credit = |account: &str| kv::encode(&ForKey(account.into(), Command::Credit { amount: 1 }));
@@ -70,7 +70,7 @@ pub(crate) fn batch_ends_at_a_locked_command() {
 
 // Goal: a caller never reads a state that a transaction is about to change.
 #[test]
-pub(crate) fn query_waits_for_the_decision() {
+fn query_waits_for_the_decision() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![withdraw("a", 100)]);
     assert_eq!((group.read("a"), group.read("b")), (Err(Rejection::Locked), Ok(0)));
@@ -82,7 +82,7 @@ pub(crate) fn query_waits_for_the_decision() {
 
 // Goal: a prepared branch changes nothing until the decision, and an abort changes nothing at all.
 #[test]
-pub(crate) fn prepared_branch_has_no_effect() {
+fn prepared_branch_has_no_effect() {
     for (decision, after) in [(Decision::Abort, [100, 0]), (Decision::Commit, [70, 30])] {
         let mut group = Group::new(1);
         let calls = vec![withdraw("a", 30), deposit("b", 30)];
@@ -109,7 +109,7 @@ fn branch_has_the_effect_that_was_promised() {
 // Goal: a command that refuses, or a call that fails, leaves no change of the whole transaction,
 // neither in a participant nor in the home.
 #[test]
-pub(crate) fn refused_call_changes_nothing() {
+fn refused_call_changes_nothing() {
     let mut group = Group::new(1);
     let calls = || vec![deposit("b", 5), withdraw("a", 101)];
     let refused = Answer::Refused { call: 1, reply: kv::encode(&Err::<u64, u64>(100)) };
@@ -126,7 +126,7 @@ pub(crate) fn refused_call_changes_nothing() {
 // Goal: a participant that has voted yes keeps its branch and its locks, however late it is
 // (TPC-P02).
 #[test]
-pub(crate) fn prepared_branch_never_decides_alone() {
+fn prepared_branch_never_decides_alone() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![deposit("a", 1)]);
     group.now = LATER;
@@ -138,7 +138,7 @@ pub(crate) fn prepared_branch_never_decides_alone() {
 // Goal: a snapshot contains prepared branches with their locks, so that a replica restored from it
 // can carry out the decision (TPC-P03).
 #[test]
-pub(crate) fn snapshot_contains_prepared_branches() {
+fn snapshot_contains_prepared_branches() {
     let mut group = Group::new(1);
     let vote = group.prepare(ID, vec![withdraw("a", 30)]);
     group.restore();
@@ -183,7 +183,7 @@ fn changes_of_what_was_read_are_found() {
 // Goal: a read of an account that another transaction has locked counts as changed. That
 // transaction may be committed already, and then its caller knows it.
 #[test]
-pub(crate) fn locked_read_counts_as_changed() {
+fn locked_read_counts_as_changed() {
     let mut group = Group::new(1);
     let since = group.replica.applied();
     group.prepare(ID, vec![deposit("a", 1)]);
@@ -195,7 +195,7 @@ pub(crate) fn locked_read_counts_as_changed() {
 // Goal: a replica that was restored from a snapshot does not know the changes before it. So it
 // reports earlier reads as changed, and later ones as unchanged.
 #[test]
-pub(crate) fn read_before_a_restore_counts_as_changed() {
+fn read_before_a_restore_counts_as_changed() {
     let mut group = Group::new(1);
     let since = group.replica.applied();
     group.command("a", Command::Credit { amount: 1 }).expect("it is free");
@@ -207,7 +207,7 @@ pub(crate) fn read_before_a_restore_counts_as_changed() {
 // Goal: an operator's decision for a branch in doubt is carried out, and stays visible until the
 // operator forgets it. If the home has decided otherwise, the group reports that (TPC-P09).
 #[test]
-pub(crate) fn operators_decision_is_kept_until_it_is_forgotten() {
+fn operators_decision_is_kept_until_it_is_forgotten() {
     use consensus_core::transaction::WaitsFor;
 
     let mut group = Group::new(1);
@@ -298,7 +298,7 @@ fn foreign_transactions_are_ignored() {
 // does not go on without the call.
 // Method: an earlier release gets the branch in a snapshot.
 #[test]
-pub(crate) fn unreadable_branch_stops_the_replica() {
+fn unreadable_branch_stops_the_replica() {
     for decision in [Decision::Commit, Decision::Abort] {
         let mut group = Group::new(1);
         group.prepare(ID, vec![withdraw("a", 30)]);

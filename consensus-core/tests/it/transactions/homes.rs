@@ -17,7 +17,7 @@ fn others() -> Vec<Participant> {
 // Goal: once participants may have been told to abort, a transaction is never committed, although
 // its coordinator asks for it.
 #[test]
-pub(crate) fn expired_transaction_never_commits() {
+fn expired_transaction_never_commits() {
     let mut home = Group::new(9);
     home.now = LATER;
     assert_eq!(home.resolve(ID), Some(Decision::Abort));
@@ -30,7 +30,7 @@ pub(crate) fn expired_transaction_never_commits() {
 // (TPC-P06).
 // Method: a participant asks while the coordinator is about to commit (scenario 47).
 #[test]
-pub(crate) fn abort_is_presumed_after_expiry_only() {
+fn abort_is_presumed_after_expiry_only() {
     let mut home = Group::new(9);
     home.now = EXPIRES;
     assert_eq!(home.resolve(ID), None);
@@ -42,7 +42,7 @@ pub(crate) fn abort_is_presumed_after_expiry_only() {
 
 // Goal: a snapshot contains the decisions that participants have not carried out (TPC-P01).
 #[test]
-pub(crate) fn snapshot_contains_decisions() {
+fn snapshot_contains_decisions() {
     let mut home = Group::new(9);
     home.transact(commit(ID, vec![deposit("a", 1)], others()));
     home.now = LATER;
@@ -55,7 +55,7 @@ pub(crate) fn snapshot_contains_decisions() {
 // Goal: after a demand, a transaction whose expiry is hours away can be committed for ten seconds
 // only. The home then calls it aborted, and keeps its word after a restart.
 #[test]
-pub(crate) fn demand_ends_a_transaction_early() {
+fn demand_ends_a_transaction_early() {
     let commit_with_late_expiry = |id| {
         let mut command = commit(id, vec![deposit("a", 1)], others());
         if let TransactionCommand::Commit { expires, .. } = &mut command {
@@ -107,7 +107,7 @@ pub(super) fn key(key: &'static str, digest: u128) -> TransactionKey {
 // no earlier one takes effect. A committed attempt is never repeated, and its replies are returned.
 // Method: an attempt on one group only. Its request to commit arrives late.
 #[test]
-pub(crate) fn later_attempt_supersedes_earlier_ones() {
+fn later_attempt_supersedes_earlier_ones() {
     let mut home = Group::new(9);
     let first = TransactionId(1);
     let second = TransactionId(2);

@@ -68,7 +68,7 @@ fn key_of_an_aborted_transaction_is_free() {
 // Goal: what this release commits during an update, both releases find, also after the raise. Other
 // calls are refused, although they would have another former home.
 #[test]
-pub(crate) fn key_stays_at_the_home_where_it_began() {
+fn key_stays_at_the_home_where_it_began() {
     let [mut own, mut former] = [1, 2].map(|id| Group::of_framework(id, FORMER));
     assert!(matches!(pay(&mut own, &mut former, 1), Answer::Accepted { .. }));
     assert!(is_repeat(&pay_as_before(&mut former, 2)));
@@ -83,7 +83,7 @@ pub(crate) fn key_stays_at_the_home_where_it_began() {
 // Goal: what the former release has committed, this one finds, before and after the raise. A day
 // later, attempts go to the key's own group only.
 #[test]
-pub(crate) fn former_homes_are_checked_for_a_day() {
+fn former_homes_are_checked_for_a_day() {
     let [mut own, mut former] = [1, 2].map(|id| Group::of_framework(id, FORMER));
     assert!(matches!(pay_as_before(&mut former, 1), Answer::Accepted { .. }));
     assert!(is_repeat(&pay(&mut own.clone(), &mut former, 2)));
