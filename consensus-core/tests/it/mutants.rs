@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use consensus_core::{
     fast_paxos,
+    multi_paxos::MultiPaxos,
     mutants::{Bug, UnknownBug},
     paxos, raft,
 };
@@ -13,7 +14,6 @@ use consensus_core::{
 use crate::{
     active_bug,
     kv_host::KvHost,
-    multi_paxos::MultiPaxos,
     paxos::host::DecisionHost,
     runner::{self, Ending, Host},
 };

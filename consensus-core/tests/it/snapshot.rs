@@ -30,8 +30,13 @@ fn write<D: Disk>(disk: D, index: u64, length: usize) -> Result<Manifest, Snapsh
 }
 
 fn open<D: Disk>(disk: D) -> (Store<D>, Opened) {
-    let (store, opened) = Store::open(disk, GROUP).expect("memory does not fail");
-    (store, opened)
+    Store::open(disk, GROUP).expect("memory does not fail")
+}
+
+fn add(store: &mut Store<MemoryDisk>, index: u64, length: usize) -> Manifest {
+    let manifest = write(store.disk_mut(), index, length).expect("the disk is sound");
+    store.add(manifest.clone());
+    manifest
 }
 
 fn read<D: Disk>(store: &mut Store<D>, manifest: &Manifest) -> std::io::Result<Vec<u8>> {
@@ -103,8 +108,7 @@ fn state_that_reads_back_differently_is_not_saved() {
 #[test]
 fn snapshot_is_received_in_parts() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
-    let manifest = write(from.disk_mut(), 4, 50).expect("the disk is sound");
-    from.add(manifest.clone());
+    let manifest = add(&mut from, 4, 50);
     let id = manifest.id();
     let part = |from: &mut Store<_>, part| from.part(id, part).expect("it is there");
     assert_eq!(to.receive(id, 1, &part(&mut from, 1)), Ok(Received { next: 0, whole: None }));
@@ -126,11 +130,7 @@ fn snapshot_is_received_in_parts() {
 #[test]
 fn part_of_another_snapshot_is_refused() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
-    let [first, second] = [4, 5].map(|index| {
-        let manifest = write(from.disk_mut(), index, 64).expect("the disk is sound");
-        from.add(manifest.clone());
-        manifest
-    });
+    let [first, second] = [4, 5].map(|index| add(&mut from, index, 64));
     let part = |from: &mut Store<_>, of: &Manifest, part| from.part(of.id(), part).expect("there");
     to.receive(first.id(), 0, &part(&mut from, &first, 0)).expect("memory does not fail");
     let mut changed = part(&mut from, &first, 1).to_vec();
@@ -153,11 +153,7 @@ fn part_of_another_snapshot_is_refused() {
 #[test]
 fn newer_snapshot_replaces_the_former() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
-    let [first, second] = [4, 5].map(|index| {
-        let manifest = write(from.disk_mut(), index, 64).expect("the disk is sound");
-        from.add(manifest.clone());
-        manifest
-    });
+    let [first, second] = [4, 5].map(|index| add(&mut from, index, 64));
     for part in 0..2 {
         let bytes = from.part(first.id(), part).expect("it is there");
         to.receive(first.id(), part, &bytes).expect("memory does not fail");
@@ -198,13 +194,7 @@ fn damaged_snapshot_is_never_read() {
 #[test]
 fn unused_old_snapshots_are_removed() {
     let (mut store, _) = open(MemoryDisk::new());
-    let written: Vec<_> = (1..=5)
-        .map(|index| {
-            let manifest = write(store.disk_mut(), index, 20).expect("the disk is sound");
-            store.add(manifest.clone());
-            manifest.id()
-        })
-        .collect();
+    let written: Vec<_> = (1..=5).map(|index| add(&mut store, index, 20).id()).collect();
     let indices = |store: &Store<_>| {
         store.manifests().map(|manifest| manifest.cut.index.0).collect::<Vec<_>>()
     };

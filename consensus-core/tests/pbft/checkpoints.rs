@@ -54,6 +54,14 @@ fn take_snapshot(replica: &mut Replica) -> Checkpoint {
     vote.body
 }
 
+/// Reports that all parts from replica 3 are stored. The replica must then restore them.
+fn check_stored_snapshot_is_restored(replica: &mut Replica) {
+    let stored = Report::Stored { from: id(3), snapshot: SNAPSHOT, next: 2, whole: Some(saved()) };
+    replica.input(Input::Snapshot(stored));
+    read_parts(replica);
+    assert!(has_ordered(replica, |order| *order == Order::Restore(SNAPSHOT)));
+}
+
 /// Returns a replica with a stable checkpoint.
 pub(crate) fn with_checkpoint() -> Replica {
     let mut replica = Replica::new(3);
@@ -160,14 +168,7 @@ fn wrong_state_is_not_restored() {
             );
         }
     }
-    replica.input(Input::Snapshot(Report::Stored {
-        from: id(3),
-        snapshot: SNAPSHOT,
-        next: 2,
-        whole: Some(saved()),
-    }));
-    read_parts(&mut replica);
-    assert!(has_ordered(&replica, |order| *order == Order::Restore(SNAPSHOT)));
+    check_stored_snapshot_is_restored(&mut replica);
 }
 
 // Goal: a replica that retries seldom, because answers were late, fetches a snapshot as soon as it
@@ -212,13 +213,6 @@ fn diverged_state_is_replaced() {
     replica.receive(3, Message::Stable(with_checkpoint().process.state().stable().clone()));
     replica.wait(TIMEOUT);
     assert!(replica.has_sent(|sent| *sent == Message::FetchState(SNAPSHOT, 0)));
-    replica.input(Input::Snapshot(Report::Stored {
-        from: id(3),
-        snapshot: SNAPSHOT,
-        next: 2,
-        whole: Some(saved()),
-    }));
-    read_parts(&mut replica);
-    assert!(has_ordered(&replica, |order| *order == Order::Restore(SNAPSHOT)));
+    check_stored_snapshot_is_restored(&mut replica);
     assert_eq!(replica.applied(), 1);
 }

@@ -177,15 +177,17 @@ fn reply_to(request: &Request, answer: &'static str) -> Reply {
     replies.find(request.body.digest()).expect("the reply is kept").clone()
 }
 
+fn client_with_a_call() -> RemoteClient {
+    let mut client = RemoteClient::new(signer(CLIENT), 1);
+    let request = consensus_core::client::Request::Propose(command("a"));
+    client.push(Attempted { attempt: Attempt(8), request });
+    client
+}
+
 // Goal: a remote client accepts a reply once two of four replicas have signed it for this request.
 #[test]
 fn reply_needs_a_correct_replica() {
-    let client = RemoteClient::new(signer(CLIENT), 1);
-    let mut client = client;
-    client.push(Attempted {
-        attempt: Attempt(8),
-        request: consensus_core::client::Request::Propose(command("a")),
-    });
+    let mut client = client_with_a_call();
     let mut answers = Vec::new();
     let sent = client.poll(Time::ZERO, NOW, &mut answers).expect("it is sent").clone();
     let lie = config(4).sign(reply_to(&sent, "wrong"));
@@ -212,12 +214,8 @@ fn reply_needs_a_correct_replica() {
 // Goal: if the replies are lost for good, the calls are given back with an unknown outcome.
 #[test]
 fn unanswered_request_is_given_up() {
-    let mut client = RemoteClient::new(signer(CLIENT), 1);
+    let mut client = client_with_a_call();
     let mut answers = Vec::new();
-    client.push(Attempted {
-        attempt: Attempt(8),
-        request: consensus_core::client::Request::Propose(command("a")),
-    });
     let sends = (0..10)
         .filter(|round| client.poll(Time::ZERO + TIMEOUT * *round, NOW, &mut answers).is_some());
     assert_eq!(sends.count(), 4);

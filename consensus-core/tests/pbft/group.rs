@@ -98,18 +98,14 @@ pub(crate) fn config_in(number: u64, verifier: Verifier) -> Config {
     configure(number, members, ByzantineConfig::new::<Texts>(Signer::new(key(number), verifier)))
 }
 
-fn configure(number: u64, members: Members, byzantine: ByzantineConfig) -> Config {
-    Config::new(&log_config(number, members, byzantine)).expect("it is valid")
-}
-
-fn log_config(number: u64, members: Members, mut byzantine: ByzantineConfig) -> LogConfig {
+fn configure(number: u64, members: Members, mut byzantine: ByzantineConfig) -> Config {
     byzantine.watermark_every = 4;
     let mut config = LogConfig::new(id(number), GroupId::named("map"), members);
     config.election_timeout = TIMEOUT;
     config.heartbeat = TIMEOUT / 10;
     config.byzantine = Some(byzantine);
     config.bug = active_bug::current();
-    config
+    Config::new(&config).expect("it is valid")
 }
 
 pub(crate) fn text(name: &str) -> Bytes {

@@ -8,8 +8,8 @@ use consensus_core::{
     Submission, Ticket, Time, Token,
     colocated_roles::{Addressed, Entry},
     multi_paxos::{
-        ACCEPTOR, Ballot, Config, Control, LEARNER, Message, PROPOSER, Record, Role, Value, Values,
-        Vote,
+        ACCEPTOR, Ballot, Config, Control, LEARNER, Message, MultiPaxos, PROPOSER, Record, Role,
+        Value, Values, Vote,
     },
     paxos::Round,
     snapshot::{Order, Report, SnapshotId},
@@ -19,7 +19,6 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use super::MultiPaxos;
 use crate::{
     hostile::{boundary_value, check_any_bytes, check_damaged_encodings},
     runner::id,

@@ -16,8 +16,8 @@ mod trace;
 
 use consensus_core::{
     Index, LogConfig, NodeId, RoleId,
-    colocated_roles::{Addressed, ColocatedRoles},
-    multi_paxos::{ACCEPTOR, Ballot, Message, Role},
+    colocated_roles::Addressed,
+    multi_paxos::{ACCEPTOR, Ballot, Message, MultiPaxos, Role},
     paxos::Round,
     snapshot::Cut,
 };
@@ -31,9 +31,6 @@ use crate::{
     },
     runner::{self, Arguments, ScriptResult, only, or_none},
 };
-
-/// The roles of a node, hosted together.
-pub(crate) type MultiPaxos = ColocatedRoles<Role>;
 
 test_each_path! {
     in "./consensus-core/tests/scripts/multi_paxos" as scripts => runner::run::<KvHost<MultiPaxos>>

@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use consensus_core::{
     LogProtocol,
-    colocated_roles::ColocatedRoles,
-    multi_paxos::Role,
+    multi_paxos::MultiPaxos,
     sim::{Fault, Plan, Profile},
 };
 
 use crate::sim::{check_calm_runs, check_faults, check_known_seed, check_traces, report};
-
-type MultiPaxos = ColocatedRoles<Role>;
 
 fn plan(seed: u64) -> Plan {
     let builder = Plan::builder().seed(seed).nodes(3 + seed % 3);

@@ -47,6 +47,12 @@ impl SagaStore {
         self.start_as(saga, (keys, false), None).expect("it may wait");
     }
 
+    /// Starts a saga, and logs its intent to request the step that is itself a saga.
+    fn start_step(&mut self, saga: SagaId, keys: &str) {
+        self.start(saga, keys);
+        self.write(saga, Record::Intended(STEP));
+    }
+
     /// Requests the nested saga for a step, as an executor does; returns the id of that saga.
     fn ask(&mut self, saga: SagaId, keys: &str) -> Result<SagaId, StartError> {
         self.ask_as(saga, (keys, false))
@@ -81,8 +87,7 @@ impl SagaStore {
 #[test]
 fn repeated_request_starts_no_second_saga() {
     let mut store = SagaStore::new();
-    store.start(OUTER, "");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "");
     let inner = store.ask(OUTER, "").unwrap();
     store.write(inner, Record::Intended(StepId(0)));
     assert_eq!(store.ask(OUTER, ""), Ok(inner));
@@ -101,14 +106,12 @@ fn late_request_starts_no_saga() {
         Record::Unresolved { step: STEP, attempts: 1 },
     ] {
         let mut store = SagaStore::new();
-        store.start(OUTER, "");
-        store.write(OUTER, Record::Intended(STEP));
+        store.start_step(OUTER, "");
         store.write(OUTER, late);
         assert_eq!(store.ask(OUTER, ""), Err(StartError::Late));
     }
     let mut store = SagaStore::new();
-    store.start(OUTER, "");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "");
     store.ledger.claim();
     assert_eq!(store.ask(OUTER, ""), Err(StartError::Late));
     assert_eq!(store.begun(), [OUTER]);
@@ -118,8 +121,7 @@ fn late_request_starts_no_saga() {
 #[test]
 fn each_round_of_a_step_is_a_saga() {
     let mut store = SagaStore::new();
-    store.start(OUTER, "");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "");
     let first = store.ask(OUTER, "").unwrap();
     store.end(first);
     store.write(OUTER, Record::Rejected { step: STEP, cause: Bytes::new(), attempts: 1 });
@@ -139,8 +141,7 @@ fn each_round_of_a_step_is_a_saga() {
 fn refused_step_stays_refused() {
     let mut store = SagaStore::new();
     store.start(OTHER, "a");
-    store.start(OUTER, "");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "");
     let held = Err(StartError::Held { key: "a".to_owned(), holder: OTHER });
     assert_eq!(store.ask_as(OUTER, ("a", true)), held);
     store.end(OTHER);
@@ -154,8 +155,7 @@ fn refused_step_stays_refused() {
 #[test]
 fn ended_nested_saga_is_kept_for_its_parent() {
     let mut store = SagaStore::new();
-    store.start(OUTER, "");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "");
     let inner = store.ask(OUTER, "").unwrap();
     assert_eq!(store.end(inner), []);
     assert!(store.nested_sagas.rests(inner) && !store.ledger.log(inner).is_empty());
@@ -210,8 +210,7 @@ fn keys_are_granted_in_order() {
 fn deadlock_is_refused() {
     let mut store = SagaStore::new();
     for (saga, key) in [(OUTER, "a"), (OTHER, "b")] {
-        store.start(saga, key);
-        store.write(saga, Record::Intended(STEP));
+        store.start_step(saga, key);
     }
     let inner = store.ask(OUTER, "b").unwrap();
     assert!(store.nested_sagas.is_waiting(inner));
@@ -224,8 +223,7 @@ fn deadlock_is_refused() {
 #[test]
 fn keys_of_a_nested_saga_are_held_for_its_parent() {
     let mut store = SagaStore::new();
-    store.start(OUTER, "a");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "a");
     let inner = store.ask(OUTER, "a b").unwrap();
     assert_eq!(store.begun(), [OUTER, inner], "what its saga holds it holds");
     store.start(OTHER, "b");
@@ -240,8 +238,7 @@ fn keys_of_a_nested_saga_are_held_for_its_parent() {
 #[test]
 fn keys_stay_locked_after_the_parent_is_abandoned() {
     let mut store = SagaStore::new();
-    store.start(OUTER, "a");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "a");
     let inner = store.ask(OUTER, "b").unwrap();
     store.start(OTHER, "b");
     assert_eq!(store.end(OUTER), [OUTER], "it is given up");
@@ -262,8 +259,7 @@ fn keys_stay_locked_after_the_parent_is_abandoned() {
 fn cancelled_saga_does_not_begin() {
     let mut store = SagaStore::new();
     store.start(OTHER, "a");
-    store.start(OUTER, "");
-    store.write(OUTER, Record::Intended(STEP));
+    store.start_step(OUTER, "");
     let inner = store.ask(OUTER, "a").unwrap();
     assert_eq!(store.end(inner), []);
     assert!(store.nested_sagas.rests(inner) && !store.nested_sagas.is_waiting(inner));

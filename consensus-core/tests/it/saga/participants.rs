@@ -24,10 +24,6 @@ fn aged(place: u64, oldest: u64) -> Age {
     Age { place: Place(place), oldest: Place(oldest) }
 }
 
-fn barrier() -> Barrier {
-    Barrier::default()
-}
-
 fn done(text: &'static str) -> Answer {
     Answer::Done(Bytes::from_static(text.as_bytes()))
 }
@@ -50,7 +46,7 @@ fn reply_lost_effect_once() {
 // Goal: the steps of a running saga are remembered when earlier sagas have ended.
 #[test]
 fn steps_of_running_sagas_are_remembered() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     for place in [1, 2] {
         let of = Request { age: aged(place, 1), ..request(key(Op::Action), EPOCH) };
         assert_eq!(barrier.admit(of), Admission::Run(None));
@@ -64,7 +60,7 @@ fn steps_of_running_sagas_are_remembered() {
 // Goal: a request for a step is refused if it arrives again after the step's compensation.
 #[test]
 fn action_after_undo_is_refused() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     barrier.finish(request(key(Op::Action), EPOCH), None);
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
@@ -79,7 +75,7 @@ fn action_after_undo_is_refused() {
 // then on.
 #[test]
 fn undo_before_action_undoes_nothing() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Sealed);
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
@@ -89,7 +85,7 @@ fn undo_before_action_undoes_nothing() {
 // repeated.
 #[test]
 fn one_of_two_equal_requests_is_executed() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Busy);
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Busy, "nobody knows yet");
@@ -106,7 +102,7 @@ fn one_of_two_equal_requests_is_executed() {
 // not one that was answered.
 #[test]
 fn restart_resets_running_requests() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), EPOCH) };
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     assert_eq!(barrier.admit(other), Admission::Run(None));
@@ -119,7 +115,7 @@ fn restart_resets_running_requests() {
 // Goal: a rejected compensation is executed again when an operator has it retried.
 #[test]
 fn refused_undo_runs_again_in_its_next_round() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     let no = || Answer::Rejected(Bytes::from_static(b"no"));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     barrier.finish(request(key(Op::Action), EPOCH), Some(done("x")));
@@ -148,7 +144,7 @@ fn replaced_executor_cannot_append() {
 // Goal: a participant that has received a request from the next executor refuses the previous one.
 #[test]
 fn replaced_executor_is_refused_by_participants() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), Epoch(4)) };
     assert_eq!(barrier.admit(other), Admission::Run(None));
     let stale = Admission::Stale { epoch: Epoch(4) };
@@ -160,7 +156,7 @@ fn replaced_executor_is_refused_by_participants() {
 // other.
 #[test]
 fn coordinators_have_separate_epochs() {
-    let mut barrier = barrier();
+    let mut barrier = Barrier::default();
     assert_eq!(barrier.admit(request(key(Op::Action), Epoch(4))), Admission::Run(None));
     let key = EffectKey { saga: SagaId(8), ..key(Op::Action) };
     let other = Request { coordinator: CoordinatorId(2), ..request(key, EPOCH) };
