@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{
     USAGE, flags, http,
     json::typed,
-    options::{Config, ConfigVerb, Output, Show, Target},
+    options::{ConfigVerb, Output, Show, Target},
     report_error, say, serve,
 };
 use crate::{
@@ -24,14 +24,14 @@ use crate::{
 };
 
 /// Shows or checks the configuration. If it is invalid, prints all errors and returns exit code 2.
-pub(super) fn config(options: &Config) -> Result<ExitCode> {
-    let problems = match &options.verb {
+pub(super) fn config(verb: &ConfigVerb) -> Result<ExitCode> {
+    let problems = match verb {
         ConfigVerb::Show(show @ Show { addr: Some(addr), .. }) => {
             print(&request_settings(addr, &show.settings)?, show);
             Ok(())
         }
         ConfigVerb::Show(show) => show.settings.0.read().map(|layers| print(&layers.shown(), show)),
-        ConfigVerb::Check(check) => check.settings.0.read().and_then(|layers| verify(&layers)),
+        ConfigVerb::Check(settings) => settings.0.read().and_then(|layers| verify(&layers)),
     };
     Ok(match problems {
         Ok(()) => ExitCode::SUCCESS,

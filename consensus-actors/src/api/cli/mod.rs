@@ -89,7 +89,7 @@ fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) 
     }
     let done = match options.verb {
         None => serve::run_single(application, options.configured, run),
-        Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
+        Some(Verb::Serve(serve)) => serve::serve(serve, run),
         Some(Verb::Dev(Dev { verb: Some(verb), base_port, .. })) => cut::run(&verb, base_port),
         Some(Verb::Dev(dev)) => dev::dev(application, &dev),
         Some(Verb::Operator(OperatorVerb::Export(options))) => export::export(&options, Some(run)),
@@ -118,7 +118,7 @@ fn parse_settings(options: &Options) -> Result {
 fn operate(verb: OperatorVerb) -> Result<ExitCode> {
     match verb {
         OperatorVerb::Init(options) => init::init(options),
-        OperatorVerb::Status(status) => status::status(&status),
+        OperatorVerb::Status(target) => status::status(&target),
         OperatorVerb::Members(options) => members::members(&options),
         OperatorVerb::Add(options) => change::add(&options),
         OperatorVerb::Promote(options) => change::promote(&options),
@@ -142,17 +142,17 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Resume(options) => effects::resume(options),
         OperatorVerb::Availability(options) => Ok(availability::availability(&options)),
         OperatorVerb::Decide(decide) => decide::decide(&decide),
-        OperatorVerb::Saga(options) => saga::saga(&options),
+        OperatorVerb::Saga(verb) => saga::saga(&verb),
         #[cfg(feature = "workflows")]
         OperatorVerb::Workflow(verb) => workflow::workflow(verb),
-        OperatorVerb::Tx(options) => tx::tx(&options),
+        OperatorVerb::Tx(verb) => tx::tx(&verb),
         OperatorVerb::TransferLeader(transfer) => admin::transfer_leader(&transfer),
         OperatorVerb::PassOver(options) => admin::pass_over(&options),
         OperatorVerb::Replicas(verb) => replicas::replicas(verb),
         OperatorVerb::Snapshot(options) => snapshot::snapshot(&options),
         OperatorVerb::Keys(verb) => keys::keys(verb, &Surroundings::of_this_machine()),
         OperatorVerb::Evidence(verb) => keys::evidence(verb),
-        OperatorVerb::Config(config) => config::config(&config),
+        OperatorVerb::Config(verb) => config::config(&verb),
         OperatorVerb::Backup(verb) => backup::backup(verb, &Surroundings::of_this_machine()),
         OperatorVerb::Recover(options) => {
             recover::recover(&options, &Surroundings::of_this_machine())

@@ -19,14 +19,8 @@ use crate::{
     base::error::Result,
 };
 
-#[derive(Debug, Args)]
-pub(super) struct Options {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub(super) enum SagaVerb {
     /// Lists sagas that have not ended.
     List {
         /// The group that stores the sagas.
@@ -60,7 +54,7 @@ enum Verb {
 }
 
 #[derive(Debug, Args)]
-struct SagaTarget {
+pub(super) struct SagaTarget {
     /// The group that stores the saga.
     group: String,
     /// The id of the saga.
@@ -70,7 +64,7 @@ struct SagaTarget {
 }
 
 #[derive(Debug, Args)]
-struct OperatorRequest {
+pub(super) struct OperatorRequest {
     #[command(flatten)]
     saga: SagaTarget,
     /// The reason, which is stored in the saga's log.
@@ -78,7 +72,7 @@ struct OperatorRequest {
     reason: String,
 }
 
-impl Verb {
+impl SagaVerb {
     fn target(&self) -> &Target {
         match self {
             Self::List { target, .. } => target,
@@ -92,34 +86,34 @@ impl Verb {
 }
 
 /// Requests information about sagas from a node, or sends an operator's request about one.
-pub(super) fn saga(options: &Options) -> Result<ExitCode> {
-    let target = options.verb.target();
+pub(super) fn saga(verb: &SagaVerb) -> Result<ExitCode> {
+    let target = verb.target();
     let addr = &target.address()?;
     let output = target.output;
-    let (status, body) = match &options.verb {
-        Verb::List { group, stuck, after, .. } => {
+    let (status, body) = match verb {
+        SagaVerb::List { group, stuck, after, .. } => {
             let mut query = vec![("stuck".to_owned(), stuck.to_string())];
             query.extend(after.iter().map(|after| ("after".to_owned(), after.clone())));
             http::get(addr, &http::path(&["v1", "sagas", group]), &query)?
         }
-        Verb::Show(SagaTarget { group, id, .. }) => {
+        SagaVerb::Show(SagaTarget { group, id, .. }) => {
             http::get(addr, &http::path(&["v1", "sagas", group, id]), &[])?
         }
-        Verb::Retry(request) => send_request(addr, request, "retry", None)?,
-        Verb::Skip { request, step } => send_request(addr, request, "skip", Some(step))?,
-        Verb::Cancel(request) => send_request(addr, request, "cancel", None)?,
-        Verb::Abandon(request) => send_request(addr, request, "abandon", None)?,
+        SagaVerb::Retry(request) => send_request(addr, request, "retry", None)?,
+        SagaVerb::Skip { request, step } => send_request(addr, request, "skip", Some(step))?,
+        SagaVerb::Cancel(request) => send_request(addr, request, "cancel", None)?,
+        SagaVerb::Abandon(request) => send_request(addr, request, "abandon", None)?,
     };
     if status != 200 {
         return Ok(print_error(&body, output));
     }
-    match (output, &options.verb) {
+    match (output, verb) {
         (Output::Json, _) => say(&body),
-        (Output::Table, Verb::List { .. }) => print_list(typed(&body)?),
-        (Output::Table, Verb::Show(_)) => print_one(typed(&body)?),
+        (Output::Table, SagaVerb::List { .. }) => print_list(typed(&body)?),
+        (Output::Table, SagaVerb::Show(_)) => print_one(typed(&body)?),
         (
             Output::Table,
-            Verb::Retry(_) | Verb::Skip { .. } | Verb::Cancel(_) | Verb::Abandon(_),
+            SagaVerb::Retry(_) | SagaVerb::Skip { .. } | SagaVerb::Cancel(_) | SagaVerb::Abandon(_),
         ) => say(format_args!("done: {}", typed::<Done>(&body)?.done)),
     }
     Ok(ExitCode::SUCCESS)

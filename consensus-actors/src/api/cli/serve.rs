@@ -60,7 +60,7 @@ pub(super) fn run_single(
 }
 
 /// Runs one node of a cluster.
-pub(super) fn serve(_: Application, options: Serve, run: Program<'_>) -> Result<ExitCode> {
+pub(super) fn serve(options: Serve, run: Program<'_>) -> Result<ExitCode> {
     if options.dev_defaults && options.end_with_stdin {
         parent::set_listening();
     }

@@ -6,7 +6,7 @@ use super::{
     http,
     json::typed,
     layout::{node_name, table},
-    options::{self, Output},
+    options::{Output, Target},
     say, storage,
 };
 use crate::{
@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// Shows the state of the groups. Returns exit code 0 if each has a leader or needs none, else 1.
-pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
-    let addr = &options.target.address()?;
+pub(super) fn status(target: &Target) -> Result<ExitCode> {
+    let addr = &target.address()?;
     let (code, body) = http::get(addr, "/v1/status", &[])?;
     let node = match typed::<NodeStatus>(&body) {
         Ok(status) if code == 200 && status.node > 0 => status,
@@ -25,7 +25,7 @@ pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
             return Err(Error::new(Code::Unreachable, message));
         }
     };
-    match options.target.output {
+    match target.output {
         Output::Json => say(&body),
         Output::Table => print_table(&node),
     }

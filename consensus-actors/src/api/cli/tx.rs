@@ -18,14 +18,8 @@ use crate::{
     base::error::{Code, Error, Result},
 };
 
-#[derive(Debug, Args)]
-pub(super) struct Options {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub(super) enum TxVerb {
     /// Runs a transaction: either all of its calls take effect, or none.
     ///
     /// Separate the calls with `+`. Write each call as the group (or FAMILY/KEY), then the command
@@ -73,7 +67,7 @@ enum Verb {
 }
 
 #[derive(Debug, Args)]
-struct Run {
+pub(super) struct Run {
     /// The calls.
     #[arg(required = true, value_name = "CALL")]
     calls: Vec<String>,
@@ -94,7 +88,7 @@ struct Run {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Resolution {
+pub(super) enum Resolution {
     /// The waiting groups apply the transaction's changes.
     Commit,
     /// The waiting groups discard the transaction's changes.
@@ -102,18 +96,18 @@ enum Resolution {
 }
 
 /// Runs the command.
-pub(super) fn tx(options: &Options) -> Result<ExitCode> {
-    let (target, (status, body)) = match &options.verb {
-        Verb::Run(run) => (&run.target, send(run)?),
-        Verb::List { all, target } => {
+pub(super) fn tx(verb: &TxVerb) -> Result<ExitCode> {
+    let (target, (status, body)) = match verb {
+        TxVerb::Run(run) => (&run.target, send(run)?),
+        TxVerb::List { all, target } => {
             let query = [("all".to_owned(), all.to_string())];
             (target, http::get(&target.address()?, "/v1/transactions", &query)?)
         }
-        Verb::Show { id, target } => {
+        TxVerb::Show { id, target } => {
             let path = http::path(&["v1", "transactions", id]);
             (target, http::get(&target.address()?, &path, &[])?)
         }
-        Verb::Resolve { id, decision, reason, target } => {
+        TxVerb::Resolve { id, decision, reason, target } => {
             let decision = match decision {
                 Resolution::Commit => "commit",
                 Resolution::Abort => "abort",
@@ -123,7 +117,7 @@ pub(super) fn tx(options: &Options) -> Result<ExitCode> {
             let path = http::path(&["v1", "transactions", id, "resolve"]);
             (target, http::post(&target.address()?, &path, &query)?)
         }
-        Verb::Forget { id, target } => {
+        TxVerb::Forget { id, target } => {
             let path = http::path(&["v1", "transactions", id, "forget"]);
             (target, http::post(&target.address()?, &path, &[])?)
         }
@@ -131,15 +125,15 @@ pub(super) fn tx(options: &Options) -> Result<ExitCode> {
     if status != 200 {
         return Ok(print_error(&body, target.output));
     }
-    match (target.output, &options.verb) {
+    match (target.output, verb) {
         (Output::Json, _) => say(&body),
-        (Output::Table, Verb::Run(_)) => {
+        (Output::Table, TxVerb::Run(_)) => {
             for reply in &typed::<Replies>(&body)?.replies {
                 say(plain_text(reply));
             }
         }
-        (Output::Table, Verb::List { .. } | Verb::Show { .. }) => print_list(typed(&body)?),
-        (Output::Table, Verb::Resolve { .. } | Verb::Forget { .. }) => {
+        (Output::Table, TxVerb::List { .. } | TxVerb::Show { .. }) => print_list(typed(&body)?),
+        (Output::Table, TxVerb::Resolve { .. } | TxVerb::Forget { .. }) => {
             let groups = typed::<Done>(&body)?.groups.unwrap_or_default();
             say(format_args!("done for {}", groups.join(", ")));
         }

@@ -44,7 +44,7 @@ pub(super) enum OperatorVerb {
     /// it does not belong in a unit file or an init container.
     Init(super::init::Init),
     /// Shows the state of the groups on a node.
-    Status(Status),
+    Status(Target),
     /// Shows the members of a cluster.
     Members(Members),
     /// Adds a node to a cluster. By default it becomes a voter once it has caught up.
@@ -93,13 +93,15 @@ pub(super) enum OperatorVerb {
     /// Sets a cluster-wide value that can be written only once, or shows that value.
     Decide(Decide),
     /// Lists and shows sagas, and retries, skips, cancels or abandons them.
-    Saga(super::saga::Options),
+    #[command(subcommand)]
+    Saga(super::saga::SagaVerb),
     /// Starts, shows and steers the runs of a workflow. It needs the Cargo feature `workflows`.
     #[cfg(feature = "workflows")]
     #[command(subcommand)]
     Workflow(super::workflow::WorkflowVerb),
     /// Runs transactions, and shows or resolves unfinished ones.
-    Tx(super::tx::Options),
+    #[command(subcommand)]
+    Tx(super::tx::TxVerb),
     /// Transfers the leadership of a group to another node.
     TransferLeader(TransferLeader),
     /// Skips a log entry that has stopped a group because no release of your program can read it.
@@ -133,7 +135,8 @@ pub(super) enum OperatorVerb {
     /// Computes the expected availability of each protocol from that of a single node.
     Availability(super::availability::Availability),
     /// Shows or checks the configuration.
-    Config(Config),
+    #[command(subcommand)]
+    Config(ConfigVerb),
 }
 
 #[derive(Debug, Args)]
@@ -181,18 +184,12 @@ pub(super) struct Serve {
     pub(super) dev_defaults: bool,
 }
 
-#[derive(Debug, Args)]
-pub(super) struct Config {
-    #[command(subcommand)]
-    pub(super) verb: ConfigVerb,
-}
-
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigVerb {
     /// Prints the effective settings as a configuration file.
     Show(Show),
     /// Checks whether the settings are valid, without starting a node.
-    Check(CheckConfig),
+    Check(flags::Settings),
 }
 
 #[derive(Debug, Args)]
@@ -208,18 +205,6 @@ pub(super) struct Show {
     pub(super) output: Output,
     #[command(flatten)]
     pub(super) settings: flags::Settings,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct CheckConfig {
-    #[command(flatten)]
-    pub(super) settings: flags::Settings,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Status {
-    #[command(flatten)]
-    pub(super) target: Target,
 }
 
 #[derive(Debug, Args)]
