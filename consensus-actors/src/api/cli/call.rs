@@ -117,6 +117,22 @@ fn delete_prefix(options: &options::Delete, prefix: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints a node's answer in the chosen format, or the error that it holds.
+pub(super) fn print_answer(
+    (status, body): &http::Answer,
+    output: Output,
+    print_table: &dyn Fn(&Value) -> Result,
+) -> Result<ExitCode> {
+    if *status != 200 {
+        return Ok(print_error(body, output));
+    }
+    match output {
+        Output::Json => say(body),
+        Output::Table => print_table(body)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Prints an error and returns the exit code for its outcome.
 pub(super) fn print_error(problem: &Value, output: Output) -> ExitCode {
     let Problem { code, detail, outcome, .. }: Problem = typed(problem).unwrap_or_default();

@@ -5,11 +5,10 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::{
-    call, http,
+    call::print_answer,
+    http,
     json::{plain_text, typed},
-    options,
-    options::Output,
-    say,
+    options, say,
 };
 use crate::{
     answers::Decided,
@@ -21,7 +20,7 @@ use crate::{
 pub(super) fn decide(options: &options::Decide) -> Result<ExitCode> {
     let addr = &options.target.address()?;
     let path = http::path(&["v1", "decisions", &options.name]);
-    let (status, body) = match &options.value {
+    let answer = match &options.value {
         // A value that is not JSON is a text.
         Some(text) => {
             let value = match crate::base::json::read(text.as_bytes()) {
@@ -37,12 +36,7 @@ pub(super) fn decide(options: &options::Decide) -> Result<ExitCode> {
         }
         None => http::get(addr, &path, &[])?,
     };
-    if status != 200 {
-        return Ok(call::print_error(&body, options.target.output));
-    }
-    match options.target.output {
-        Output::Json => say(&body),
-        Output::Table => say(plain_text(&typed::<Decided>(&body)?.value)),
-    }
-    Ok(ExitCode::SUCCESS)
+    print_answer(&answer, options.target.output, &|body| {
+        typed(body).map(|Decided { value }| say(plain_text(&value)))
+    })
 }

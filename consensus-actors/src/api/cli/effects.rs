@@ -4,14 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 
-use super::{
-    call::print_error,
-    http,
-    json::typed,
-    layout::table,
-    options::{Output, Target},
-    say, shown,
-};
+use super::{call::print_answer, http, json::typed, layout::table, options::Target, say, shown};
 use crate::{
     answers::{Affected, Items, ListedItem},
     base::{error::Result, timestamp::format_time},
@@ -128,18 +121,11 @@ pub(super) fn resume(Resume { group, target }: Resume) -> Result<ExitCode> {
 
 /// Prints how many items a request has changed, or its error.
 fn report(
-    (status, body): &http::Answer,
+    answer: &http::Answer,
     target: &Target,
     text: fn(Affected) -> String,
 ) -> Result<ExitCode> {
-    if *status != 200 {
-        return Ok(print_error(body, target.output));
-    }
-    match target.output {
-        Output::Json => say(body),
-        Output::Table => say(text(typed(body)?)),
-    }
-    Ok(ExitCode::SUCCESS)
+    print_answer(answer, target.output, &|body| typed(body).map(|affected| say(text(affected))))
 }
 
 impl Group {
@@ -158,19 +144,11 @@ impl Group {
     }
 
     fn list(&self, name: &str, key: Option<String>, columns: [&str; 4]) -> Result<ExitCode> {
-        let (status, body) = http::get(
-            &self.target.address()?,
-            &self.path(&[name]),
-            &http::parameters(&[("key", key)]),
-        )?;
-        if status != 200 {
-            return Ok(print_error(&body, self.target.output));
-        }
-        match self.target.output {
-            Output::Json => say(&body),
-            Output::Table => print_items(&typed(&body)?, columns),
-        }
-        Ok(ExitCode::SUCCESS)
+        let query = http::parameters(&[("key", key)]);
+        let answer = http::get(&self.target.address()?, &self.path(&[name]), &query)?;
+        print_answer(&answer, self.target.output, &|body| {
+            typed(body).map(|items: Items| print_items(&items, columns))
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use consensus_core::sorted::SortedMap;
 
 use super::{
-    call::print_error,
+    call::{print_answer, print_error},
     http,
     json::by_group,
     layout::node_names,
@@ -113,22 +113,17 @@ fn describe(variant: &StateVariant) -> String {
 }
 
 fn repair(states: &States, from: u64) -> Result<ExitCode> {
-    let (status, body) = states.post("repair", "from", Some(from.to_string()))?;
-    if status != 200 {
-        return Ok(print_error(&body, states.target.output));
-    }
-    if states.target.output == Output::Json {
-        say(&body);
-        return Ok(ExitCode::SUCCESS);
-    }
-    let groups: SortedMap<String, Repaired> = by_group(&body, &states.group)?;
-    let replaced = count_of_states(groups.values().map(|repaired| repaired.replaced).sum());
-    let result = match states.key {
-        Some(_) => "finish with a repair without --key".to_owned(),
-        None => format!("all replicas of {} are equal, and serve", states.group),
-    };
-    say(format_args!("copied {replaced} from n{from}; {result}"));
-    Ok(ExitCode::SUCCESS)
+    let answer = states.post("repair", "from", Some(from.to_string()))?;
+    print_answer(&answer, states.target.output, &|body| {
+        let groups: SortedMap<String, Repaired> = by_group(body, &states.group)?;
+        let replaced = count_of_states(groups.values().map(|repaired| repaired.replaced).sum());
+        let result = match states.key {
+            Some(_) => "finish with a repair without --key".to_owned(),
+            None => format!("all replicas of {} are equal, and serve", states.group),
+        };
+        say(format_args!("copied {replaced} from n{from}; {result}"));
+        Ok(())
+    })
 }
 
 fn count_of_states(count: usize) -> String {

@@ -5,15 +5,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::{
-    call::print_error,
-    endpoint::Endpoint,
-    http,
-    json::typed,
-    layout::table,
-    options::{Output, Target},
-    say,
-};
+use super::{call::print_answer, http, json::typed, layout::table, options::Target, say};
 use crate::{
     answers::{Done, SagaDetails, SagaRow, SagaStep, Sagas, StepRequest},
     base::error::Result,
@@ -72,63 +64,37 @@ pub(super) struct OperatorRequest {
     reason: String,
 }
 
-impl SagaVerb {
-    fn target(&self) -> &Target {
-        match self {
-            Self::List { target, .. } => target,
-            Self::Show(saga) => &saga.target,
-            Self::Skip { request, .. } => &request.saga.target,
-            Self::Retry(request) | Self::Cancel(request) | Self::Abandon(request) => {
-                &request.saga.target
-            }
-        }
-    }
-}
-
 /// Requests information about sagas from a node, or sends an operator's request about one.
 pub(super) fn saga(verb: &SagaVerb) -> Result<ExitCode> {
-    let target = verb.target();
-    let addr = &target.address()?;
-    let output = target.output;
-    let (status, body) = match verb {
-        SagaVerb::List { group, stuck, after, .. } => {
+    match verb {
+        SagaVerb::List { group, stuck, after, target } => {
             let mut query = vec![("stuck".to_owned(), stuck.to_string())];
             query.extend(after.iter().map(|after| ("after".to_owned(), after.clone())));
-            http::get(addr, &http::path(&["v1", "sagas", group]), &query)?
+            let path = http::path(&["v1", "sagas", group]);
+            let answer = http::get(&target.address()?, &path, &query)?;
+            print_answer(&answer, target.output, &|body| typed(body).map(print_list))
         }
-        SagaVerb::Show(SagaTarget { group, id, .. }) => {
-            http::get(addr, &http::path(&["v1", "sagas", group, id]), &[])?
+        SagaVerb::Show(SagaTarget { group, id, target }) => {
+            let path = http::path(&["v1", "sagas", group, id]);
+            let answer = http::get(&target.address()?, &path, &[])?;
+            print_answer(&answer, target.output, &|body| typed(body).map(print_one))
         }
-        SagaVerb::Retry(request) => send_request(addr, request, "retry", None)?,
-        SagaVerb::Skip { request, step } => send_request(addr, request, "skip", Some(step))?,
-        SagaVerb::Cancel(request) => send_request(addr, request, "cancel", None)?,
-        SagaVerb::Abandon(request) => send_request(addr, request, "abandon", None)?,
-    };
-    if status != 200 {
-        return Ok(print_error(&body, output));
+        SagaVerb::Retry(request) => send_request(request, "retry", None),
+        SagaVerb::Skip { request, step } => send_request(request, "skip", Some(step)),
+        SagaVerb::Cancel(request) => send_request(request, "cancel", None),
+        SagaVerb::Abandon(request) => send_request(request, "abandon", None),
     }
-    match (output, verb) {
-        (Output::Json, _) => say(&body),
-        (Output::Table, SagaVerb::List { .. }) => print_list(typed(&body)?),
-        (Output::Table, SagaVerb::Show(_)) => print_one(typed(&body)?),
-        (
-            Output::Table,
-            SagaVerb::Retry(_) | SagaVerb::Skip { .. } | SagaVerb::Cancel(_) | SagaVerb::Abandon(_),
-        ) => say(format_args!("done: {}", typed::<Done>(&body)?.done)),
-    }
-    Ok(ExitCode::SUCCESS)
 }
 
-fn send_request(
-    addr: &Endpoint,
-    request: &OperatorRequest,
-    action: &str,
-    step: Option<&str>,
-) -> Result<http::Answer> {
-    let OperatorRequest { saga: SagaTarget { group, id, .. }, reason } = request;
+fn send_request(request: &OperatorRequest, action: &str, step: Option<&str>) -> Result<ExitCode> {
+    let OperatorRequest { saga: SagaTarget { group, id, target }, reason } = request;
     let mut query = vec![("reason".to_owned(), reason.clone())];
     query.extend(step.map(|step| ("step".to_owned(), step.to_owned())));
-    http::post(addr, &http::path(&["v1", "sagas", group, id, action]), &query)
+    let path = http::path(&["v1", "sagas", group, id, action]);
+    let answer = http::post(&target.address()?, &path, &query)?;
+    print_answer(&answer, target.output, &|body| {
+        typed(body).map(|Done { done, .. }| say(format_args!("done: {done}")))
+    })
 }
 
 /// Returns a text without quotes, an empty text for a missing value, and all other values as JSON.
