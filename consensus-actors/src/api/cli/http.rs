@@ -150,8 +150,7 @@ pub(super) fn read(
     headers: &Headers,
     time_limit: Duration,
 ) -> Result<Answer> {
-    let request = addr.agent(time_limit).get(addr.url(path));
-    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
+    let request = addr.agent(time_limit).get(addr.url(path)).query_pairs(query.iter().cloned());
     answer_to_read(addr, with_headers(request, headers).call())
 }
 
@@ -201,8 +200,7 @@ pub(super) fn delete(
     query: &[(String, String)],
     headers: &Headers,
 ) -> Result<Answer> {
-    let request = addr.agent(TIME_LIMIT).delete(addr.url(path));
-    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
+    let request = addr.agent(TIME_LIMIT).delete(addr.url(path)).query_pairs(query.iter().cloned());
     let answer = with_headers(request, headers).call().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
@@ -219,7 +217,7 @@ pub(super) fn post_within(
     query: &[(String, String)],
     time_limit: Duration,
 ) -> Result<Answer> {
-    post_with_advice(addr, path, query, time_limit, REPEAT_ADVICE)
+    post_with_advice(addr, path, query, &[], time_limit, REPEAT_ADVICE)
 }
 
 /// Sends the request for a split or a merge. A repeat of it could begin another one.
@@ -229,7 +227,7 @@ pub(super) fn post_hand_over(
     query: &[(String, String)],
 ) -> Result<Answer> {
     let advice = "it may go on or be done, so check `regions list` before you repeat the command";
-    post_with_advice(addr, path, query, TIME_LIMIT, advice)
+    post_with_advice(addr, path, query, &[], TIME_LIMIT, advice)
 }
 
 /// `advice` says what to do if the answer is lost.
@@ -237,12 +235,12 @@ fn post_with_advice(
     addr: &Endpoint,
     path: &str,
     query: &[(String, String)],
+    headers: &Headers,
     time_limit: Duration,
     advice: &str,
 ) -> Result<Answer> {
-    let request = addr.agent(time_limit).post(addr.url(path));
-    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let answer = request.send_empty().and_then(read_answer);
+    let request = addr.agent(time_limit).post(addr.url(path)).query_pairs(query.iter().cloned());
+    let answer = with_headers(request, headers).send_empty().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, advice))
 }
 
@@ -274,10 +272,7 @@ pub(super) fn command(
     headers: &Headers,
     time_limit: Duration,
 ) -> Result<Answer> {
-    let request = addr.agent(time_limit).post(addr.url(path));
-    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let answer = with_headers(request, headers).send_empty().and_then(read_answer);
-    answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
+    post_with_advice(addr, path, query, headers, time_limit, COMMAND_ADVICE)
 }
 
 fn with_headers<B>(request: ureq::RequestBuilder<B>, headers: &Headers) -> ureq::RequestBuilder<B> {
