@@ -1,16 +1,9 @@
 //! Sends backups while they are encoded, and records those that were stored.
 
-use std::{
-    io,
-    pin::Pin,
-    task::{Context, Poll},
-};
+use std::io;
 
-use actix_web::{
-    HttpResponse,
-    body::{BodySize, MessageBody},
-};
-use bytes::Bytes;
+use actix_web::HttpResponse;
+use futures_util::stream::poll_fn;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -66,35 +59,17 @@ pub(super) async fn record(Request { node, http, .. }: Request) -> Result<HttpRe
 fn stream<F: Future<Output = io::Result<()>> + 'static>(
     write: impl FnOnce(mpsc::Sender<Part>) -> F,
 ) -> HttpResponse {
-    let (sender, parts) = mpsc::channel(PIECES_MAX);
+    let (sender, mut parts) = mpsc::channel(PIECES_MAX);
     let writing = write(sender);
     runtime::spawn(async move {
         if let Err(error) = writing.await {
             tracing::error!(%error, "a backup has failed");
         }
     });
-    let body = StreamedBody { parts, writer: Writer::new(Vec::new()) };
-    HttpResponse::Ok().content_type("application/octet-stream").body(body)
-}
-
-struct StreamedBody {
-    parts: mpsc::Receiver<Part>,
-    writer: Writer<Vec<u8>>,
-}
-
-impl MessageBody for StreamedBody {
-    type Error = io::Error;
-
-    fn size(&self) -> BodySize {
-        BodySize::Stream
-    }
-
-    fn poll_next(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, io::Error>>> {
-        let Self { parts, writer } = self.get_mut();
-        let encode = |part| writer.put(&part).map(|()| writer.take_written());
+    let mut writer = Writer::new(Vec::new());
+    let pieces = poll_fn(move |cx| {
+        let encode = |part: Part| writer.put(&part).map(|()| writer.take_written());
         parts.poll_recv(cx).map(|part| part.map(encode))
-    }
+    });
+    HttpResponse::Ok().content_type("application/octet-stream").streaming(pieces)
 }
