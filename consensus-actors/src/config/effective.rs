@@ -27,20 +27,11 @@ pub(crate) struct ShownSetting {
     pub(crate) origin: Option<String>,
 }
 
-/// A setting with its place in a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Row {
-    /// The parts of the section's name, such as `["group", "hits"]`. Empty at the top level.
-    section: Vec<String>,
-    name: String,
-    /// The effective value, if there is one.
-    value: Option<Sourced>,
-}
-
-impl Row {
-    fn shown(&self) -> ShownSetting {
-        let Self { section, name, value: found } = self;
-        let key = [&section[..], std::slice::from_ref(name)].concat().join(".");
+impl ShownSetting {
+    /// `section` has the parts of the section's name, such as `["group", "hits"]`, and is empty at
+    /// the top level. `found` is the effective value, if there is one.
+    fn new(section: Vec<String>, name: String, found: Option<Sourced>) -> Self {
+        let key = [&section[..], std::slice::from_ref(&name)].concat().join(".");
         let value = found.as_ref().map(|found| match &found.value {
             Value::Count(count) => json!(count),
             Value::Switch(on) => json!(on),
@@ -48,32 +39,31 @@ impl Row {
         });
         let origin = found.as_ref().map(|found| found.origin.to_string());
         let layer = found.as_ref().map(|found| found.origin.layer().into());
-        ShownSetting { key, section: section.clone(), name: name.clone(), value, layer, origin }
+        Self { key, section, name, value, layer, origin }
     }
 }
 
 impl Layers {
     /// Returns the effective settings.
     pub(crate) fn shown(&self) -> ShownSettings {
-        let settings = self.effective().iter().map(Row::shown).collect();
+        let settings = self.effective();
         ShownSettings { file: self.file().map(|file| file.to_string()), settings }
     }
 
     /// Returns the effective values for all nodes and groups, then those of single nodes and groups
     /// that differ. If this node's id is known, its own values are listed as the values for all,
     /// and other nodes are left out.
-    fn effective(&self) -> Vec<Row> {
+    fn effective(&self) -> Vec<ShownSetting> {
         let node = self.id();
         let base = Selector { node, group: None };
         let (top, below): (Vec<&Key>, Vec<&Key>) =
             TABLE.iter().copied().partition(|key| !key.name.contains('.'));
         let plain = |key: &&Key| key.kind != Kind::Peers;
         let row = |key: &Key| self.row(&[], key, base);
-        let mut rows: Vec<Row> = top.into_iter().filter(plain).map(row).collect();
-        rows.extend(self.peers().into_iter().map(|(id, peer)| Row {
-            section: vec![PEERS.key.name.to_owned()],
-            name: id.to_string(),
-            value: Some(Sourced { value: Value::Text(peer.value), origin: peer.origin }),
+        let mut rows: Vec<ShownSetting> = top.into_iter().filter(plain).map(row).collect();
+        rows.extend(self.peers().into_iter().map(|(id, peer)| {
+            let address = Sourced { value: Value::Text(peer.value), origin: peer.origin };
+            ShownSetting::new(vec![PEERS.key.name.to_owned()], id.to_string(), Some(address))
         }));
         rows.extend(below.into_iter().map(row));
         let others = if node.is_some() { Vec::new() } else { self.nodes() };
@@ -93,7 +83,7 @@ impl Layers {
         section: &[&str],
         base: Selector<'_>,
         other: Selector<'_>,
-        rows: &mut Vec<Row>,
+        rows: &mut Vec<ShownSetting>,
     ) {
         let may_differ = |key: &&&Key| match key.scope {
             Scope::Tool => false,
@@ -105,7 +95,7 @@ impl Layers {
         rows.extend(differing.map(|key| self.row(section, key, other)));
     }
 
-    fn row(&self, section: &[&str], key: &Key, selector: Selector<'_>) -> Row {
+    fn row(&self, section: &[&str], key: &Key, selector: Selector<'_>) -> ShownSetting {
         let mut section: Vec<String> = section.iter().map(|part| (*part).to_owned()).collect();
         let name = match key.name.split_once('.') {
             Some((below, name)) => {
@@ -114,6 +104,6 @@ impl Layers {
             }
             None => key.name,
         };
-        Row { section, name: name.to_owned(), value: self.find(key, selector) }
+        ShownSetting::new(section, name.to_owned(), self.find(key, selector))
     }
 }

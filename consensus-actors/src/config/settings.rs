@@ -236,7 +236,7 @@ impl Settings {
 
     /// Returns the groups and families that have settings of their own.
     pub(crate) fn named_groups(&self) -> Vec<String> {
-        Vec::from_iter(self.layers.groups())
+        self.layers.groups()
     }
 
     /// Returns whether `dev` has started the node.
