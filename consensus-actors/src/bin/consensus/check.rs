@@ -13,6 +13,7 @@ use consensus_core::sim::{
     linearizability::{self, Verdict},
     models::{Call, Cell, List, Value},
 };
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -38,6 +39,7 @@ pub(super) fn check(options: &Check) -> Result<ExitCode> {
 }
 
 /// The result for one file.
+#[derive(Serialize)]
 struct Report {
     verdict: &'static str,
     operations: usize,
@@ -146,16 +148,9 @@ fn as_json(value: &Value) -> Json {
 
 impl Report {
     fn json(&self, file: &Path) -> Json {
-        json!({
-            "file": file.display().to_string(),
-            "verdict": self.verdict,
-            "operations": self.operations,
-            "keys": self.keys,
-            "key": self.key,
-            "window": self.window,
-            "context": self.context,
-            "minimal": self.minimal,
-        })
+        let mut report = json!(self);
+        report["file"] = file.display().to_string().into();
+        report
     }
 
     fn print(&self, file: &Path) {

@@ -24,15 +24,11 @@ struct Line {
     process: u64,
     r#type: Kind,
     op: String,
-    #[serde(default)]
     key: Option<String>,
     #[serde(default)]
     value: Json,
-    #[serde(default)]
     time: Option<f64>,
-    #[serde(default)]
     level: Option<ReadLevel>,
-    #[serde(default)]
     bound: Option<f64>,
 }
 

@@ -166,14 +166,10 @@ fn size(options: &Sim) -> (usize, u64) {
     (options.ops.unwrap_or(operations), options.seconds.unwrap_or(seconds))
 }
 
-/// Runs one seed of a plan.
-fn run(protocol: Simulated, plan: &Plan) -> Result<Report> {
-    protocol.run(plan).map_err(Error::application)
-}
-
 /// Runs a seed, and returns its failure if it has one.
 pub(super) fn failure_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Option<Failure>> {
-    let report = run(protocol(options), &plan_of_seed(options, plan, seed)?)?;
+    let plan = plan_of_seed(options, plan, seed)?;
+    let report = protocol(options).run(&plan).map_err(Error::application)?;
     Ok(report.failure)
 }
 
@@ -185,11 +181,6 @@ pub(super) fn failure_without_mutant(options: &Sim, seed: u64) -> Result<Option<
 /// Describes a failure that the mutant of the run has not caused.
 pub(super) fn describe_real_fault(seed: u64, failure: &Failure) -> String {
     format!("seed {seed} fails without the mutant too, so it shows a real fault: {failure}")
-}
-
-/// Shrinks the run of a failing seed.
-fn shrink(protocol: Simulated, plan: &Plan) -> Result<Option<Shrunk>> {
-    protocol.shrink(plan).map_err(Error::application)
 }
 
 fn cannot_write(path: &Path, error: &std::io::Error) -> Error {
@@ -291,7 +282,7 @@ impl Campaign<'_> {
         let is_only = self.seeds.end - self.seeds.start == 1;
         let shows = self.options.trace.is_some() || self.options.html.is_some();
         let plan = plan_of_seed(self.options, &self.plan, seed)?.recording(is_only && shows);
-        let report = run(self.options.protocol, &plan)?;
+        let report = self.options.protocol.run(&plan).map_err(Error::application)?;
         if let Some(directory) = &self.options.history {
             let path = directory.join(format!("seed-{seed}.jsonl"));
             tools::write_history(&path, &report.history)
@@ -313,18 +304,14 @@ impl Campaign<'_> {
     /// Shrinks the first failing seeds and reports them. Returns the first one.
     fn shrink_first(&self, failed: &[u64], progress: &Progress) -> Result<Option<ShownRun>> {
         let count = SHRUNK_MAX.min(failed.len() as u64);
-        let failed = |place: u64| {
-            let place = usize::try_from(place).expect("it is one of few");
-            failed.get(place).copied().expect("as many failed")
-        };
-        let shrink = |place| {
-            let plan = plan_of_seed(self.options, &self.plan, failed(place))?;
-            shrink(self.options.protocol, &plan)
+        let shrink = |place: u64| {
+            let plan = plan_of_seed(self.options, &self.plan, failed[place as usize])?;
+            self.options.protocol.shrink(&plan).map_err(Error::application)
         };
         let mut first = None;
         let mut ended = Ok(());
         tools::in_order(self.threads, 0..count, shrink, |place, done| {
-            let seed = failed(place);
+            let seed = failed[place as usize];
             match done {
                 Err(error) => ended = Err(error),
                 Ok(None) => progress.print(format_args!(

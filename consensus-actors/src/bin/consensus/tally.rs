@@ -117,23 +117,21 @@ impl Tally {
         for column in table.column_iter_mut().skip(1) {
             column.set_cell_alignment(CellAlignment::Right);
         }
-        for fault in Fault::ALL.into_iter().filter(shown) {
-            let times = self.counts.of(fault);
+        let mut add_row = |name: &str, times: u64| {
             let each = times as f64 / (*seeds).max(1) as f64;
-            table.add_row([fault.name(), &times.to_string(), &format!("{each:.1}")]);
+            table.add_row([name, &times.to_string(), &format!("{each:.1}")]);
+        };
+        for fault in Fault::ALL.into_iter().filter(shown) {
+            add_row(fault.name(), self.counts.of(fault));
         }
         let shown = |incident: &Incident| {
             promised.has_incident(*incident) || self.counts.of_incident(*incident) > 0
         };
         for incident in Incident::ALL.iter().copied().filter(shown) {
-            let times = self.counts.of_incident(incident);
-            let each = times as f64 / (*seeds).max(1) as f64;
-            table.add_row([incident.name(), &times.to_string(), &format!("{each:.1}")]);
+            add_row(incident.name(), self.counts.of_incident(incident));
         }
         for served in Served::ALL.into_iter().filter(|served| self.reads.of(*served) > 0) {
-            let times = self.reads.of(served);
-            let each = times as f64 / (*seeds).max(1) as f64;
-            table.add_row([served.name(), &times.to_string(), &format!("{each:.1}")]);
+            add_row(served.name(), self.reads.of(served));
         }
         if !table.is_empty() {
             say(table);
