@@ -130,8 +130,8 @@ impl NodeActor {
     /// Starts a founder's roles in the first set, unless it is sealed. Other sets wait for the
     /// directory.
     pub(in crate::node) fn start_first_acceptors(&mut self, shared: &Arc<AcceptorSets>) -> Result {
-        self.peer_table
-            .record_protocol(protocol_id(), self.settings.get(&DECISIONS_PROTOCOL).name());
+        let protocol = self.settings.get(&DECISIONS_PROTOCOL);
+        self.identity.peer_table.record_protocol(protocol_id(), protocol.name());
         let first_open =
             self.directory.as_ref().map_or(0, |directory| directory.store.read().first_open_set);
         lock(&shared.sets).first_open = first_open;

@@ -33,9 +33,7 @@ use crate::{
         threads::GroupThreads,
         write_pause::WritePause,
     },
-    net::transport::{
-        Dispatch, FailureDetector, Greeted, Links, PeerAuth, PeerTable, Reports, SeedId, Standing,
-    },
+    net::transport::{Dispatch, Identity, Links, PeerAuth, Standing},
     node::{
         Shared,
         data_directory::seed::Seed,
@@ -52,15 +50,13 @@ use crate::{
 pub(crate) struct NodeActor {
     pub(in crate::node) settings: Settings,
     pub(in crate::node) founders: BTreeMap<NodeId, String>,
-    pub(in crate::node) auth: Option<Arc<PeerAuth>>,
+    pub(in crate::node) identity: Identity,
     pub(in crate::node) seed: Option<Arc<Seed>>,
-    pub(in crate::node) seed_id: SeedId,
     pub(in crate::node) data: Option<DiskPath>,
     pub(in crate::node) surroundings: Surroundings,
     pub(in crate::node) write_pause: Arc<WritePause>,
     pub(in crate::node) spool: Arc<Spool>,
     pub(in crate::node) metrics: Metrics,
-    pub(in crate::node) peer_table: PeerTable,
     pub(in crate::node) recovered: Recovered,
     pub(in crate::node) records: Records,
     pub(in crate::node) archive: Addr<Archive>,
@@ -71,9 +67,6 @@ pub(crate) struct NodeActor {
     pub(in crate::node) time: NodeClock,
     pub(in crate::node) links: Links,
     pub(in crate::node) dispatch: Dispatch,
-    pub(in crate::node) failure_detector: FailureDetector,
-    pub(in crate::node) greeted: Greeted,
-    pub(in crate::node) reports: Reports,
     pub(in crate::node) threads: GroupThreads,
     pub(in crate::node) groups: Arc<Groups>,
     pub(in crate::node) quorums: Arc<QuorumReports>,
@@ -207,7 +200,7 @@ impl NodeActor {
     pub(in crate::node) fn first_members(&self, name: &str) -> Option<Membership> {
         let is_under_pbft =
             name != DIRECTORY && self.settings.group(name).get(&PROTOCOL).is_byzantine();
-        match (&self.directory, &self.auth) {
+        match (&self.directory, &self.identity.auth) {
             (_, Some(auth)) if is_under_pbft => Some(self.first_members_under_pbft(auth)),
             (Some(directory), _) => directory.first_members(GroupId::named(name)),
             (None, _) => Some(first_membership(&self.founders)),
@@ -217,7 +210,7 @@ impl NodeActor {
     /// Under PBFT, the keys say who the members are. The protocol only checks them against the
     /// founders. A node that waits to be added has none, until its peers prove the change.
     fn first_members_under_pbft(&self, auth: &PeerAuth) -> Membership {
-        if self.founders.is_empty() && self.peer_table.standing() == Standing::Member {
+        if self.founders.is_empty() && self.identity.peer_table.standing() == Standing::Member {
             return Members::from_iter(auth.keys().keyring.replicas()).into();
         }
         first_membership(&self.founders)
@@ -248,7 +241,7 @@ impl NodeActor {
         if !protocol.is_byzantine() {
             return Ok(None);
         }
-        let auth = self.auth.as_ref().ok_or(group_config::KEYS_MISSING)?;
+        let auth = self.identity.auth.as_ref().ok_or(group_config::KEYS_MISSING)?;
         let keys = auth.keys();
         protocol.check_group(keys.keyring.replicas().len() as u64, kind.trusted_field)?;
         let mut config =
@@ -269,9 +262,9 @@ impl NodeActor {
         if auth.has_run_pbft() {
             return Some(auth.keyring_in_force().epoch());
         }
-        let of_members = auth.keyring_with(&self.peer_table.peer_ids());
+        let of_members = auth.keyring_with(&self.identity.peer_table.peer_ids());
         let keyring = if self.founders.is_empty() {
-            let is_member = self.peer_table.standing() == Standing::Member;
+            let is_member = self.identity.peer_table.standing() == Standing::Member;
             of_members.filter(|_| is_member).unwrap_or_else(|| auth.joining_keyring())
         } else {
             of_members?
@@ -312,7 +305,7 @@ impl NodeActor {
     ) -> Result<(), String> {
         let Some(seed) = &self.seed else { return Ok(()) };
         if P::BYZANTINE
-            && let Some((auth, renewal)) = self.auth.as_ref().zip(seed.key_renewal())
+            && let Some((auth, renewal)) = self.identity.auth.as_ref().zip(seed.key_renewal())
         {
             // A group that the seed lacks may have been deployed long after the restore.
             let has_run = auth.has_run_pbft()

@@ -121,7 +121,7 @@ impl NodeActor {
             clock: self.time.clone(),
             records: self.records.clone(),
             links: self.links.clone(),
-            peer_table: self.peer_table.clone(),
+            peer_table: self.identity.peer_table.clone(),
             log: Arc::clone(&log),
         };
         let (actor, shared) = EventualReplica::new(core, services);

@@ -367,7 +367,7 @@ impl NodeActor {
         let label = new.family.as_ref().map_or(&*name, |family| &family.name);
         let scan_gate = TaskGate::on_this_runtime(
             self.metrics.of_gate("scan", None),
-            Some(self.reports.clone()),
+            Some(self.identity.reports.clone()),
         );
         let context = ReplicaContext {
             node: self.settings.id,
@@ -376,13 +376,13 @@ impl NodeActor {
             protocol: Arc::clone(&protocol),
             groups: Arc::downgrade(&self.groups),
             links: self.links.clone(),
-            greeted: self.greeted.clone(),
-            failure_detector: self.failure_detector.clone(),
-            peer_table: self.peer_table.clone(),
-            seed_id: self.seed_id.clone(),
+            greeted: self.identity.greeted.clone(),
+            failure_detector: self.identity.failure_detector.clone(),
+            peer_table: self.identity.peer_table.clone(),
+            seed_id: self.identity.seed_id.clone(),
             kind,
             clock: self.time.clone(),
-            reports: self.reports.clone(),
+            reports: self.identity.reports.clone(),
             group_status: Arc::clone(&status),
             archive: self.archive.clone(),
             workers: Arc::clone(&self.workers),
@@ -435,7 +435,8 @@ impl NodeActor {
             return Ok(None);
         }
         if !is_split_off(name) {
-            self.peer_table.record_protocol(group, self.settings.group(name).get(&PROTOCOL).name());
+            let protocol = self.settings.group(name).get(&PROTOCOL);
+            self.identity.peer_table.record_protocol(group, protocol.name());
         }
         Ok(self.threads.assign(self.settings.get(&THREADS) as usize)?)
     }
@@ -466,7 +467,7 @@ impl NodeActor {
                 return self.groups.connect(group, receiver);
             }
         };
-        self.peer_table.update_membership(group, &Membership::default());
+        self.identity.peer_table.update_membership(group, &Membership::default());
         status.set_awaits_roles(true);
         let first = directory.wait(name, &self.settings);
         let groups = Arc::clone(&self.groups);
@@ -526,8 +527,8 @@ impl NodeActor {
         let publisher = StatusPublisher {
             group,
             group_status: status(),
-            peer_table: self.peer_table.clone(),
-            auth: self.auth.clone(),
+            peer_table: self.identity.peer_table.clone(),
+            auth: self.identity.auth.clone(),
             membership: None,
             region: region.clone(),
         };
@@ -535,7 +536,7 @@ impl NodeActor {
         let (input, running) = self.inputs(&name, &log, Arc::clone(&slot), region);
         let start =
             move |first| start_on(thread, move || start(first, channels, publisher, labels));
-        let input = Arc::new(ProtocolFilter::new(input, self.peer_table.clone()));
+        let input = Arc::new(ProtocolFilter::new(input, self.identity.peer_table.clone()));
         self.start_or_wait(&name, &log.status, input, Box::new(start));
         let snapshots = Open {
             group: storage,

@@ -128,8 +128,7 @@ pub(crate) fn assemble(
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
-        auth: identity.auth.clone(),
-        peer_table: identity.peer_table.clone(),
+        identity: identity.clone(),
         recovered,
         records: records.clone(),
         archive,
@@ -150,10 +149,7 @@ pub(crate) fn assemble(
             rewrites: Arc::new(Semaphore::new(1)),
         },
         clock,
-        failure_detector: identity.failure_detector.clone(),
-        greeted: identity.greeted.clone(),
         time,
-        reports: identity.reports.clone(),
         surroundings: surroundings.clone(),
         links,
         dispatch: dispatch.clone(),
@@ -165,7 +161,6 @@ pub(crate) fn assemble(
         transactions: Arc::clone(&transactions),
         commit_roles: Vec::new(),
         seed: deps.seed.clone(),
-        seed_id: identity.seed_id.clone(),
         write_pause,
         spool: Arc::default(),
         metrics: metrics.clone(),
@@ -179,7 +174,7 @@ pub(crate) fn assemble(
         actor.prepare_regions(regions);
     }
     let first_number = platform.random()? >> 1;
-    let backup_peers = serve_peer_requests(&actor, &identity, &acceptors, first_number);
+    let backup_peers = serve_peer_requests(&actor, &acceptors, first_number);
     let shared = Arc::new(Shared {
         id,
         cluster,
@@ -246,18 +241,17 @@ fn connect_to_peers(
 /// Starts to answer the peers' requests about transactions and backups.
 fn serve_peer_requests(
     actor: &NodeActor,
-    identity: &Identity,
     acceptors: &Arc<AcceptorSets>,
     first_number: u64,
 ) -> Arc<BackupPeers> {
-    let NodeActor { dispatch, transactions, write_pause, .. } = actor;
+    let NodeActor { identity, dispatch, transactions, write_pause, .. } = actor;
     let peer_requests = PeerRequests::launch(
         identity.node,
         actor.time.clone(),
         transactions,
         actor.links.clone(),
-        actor.greeted.clone(),
-        actor.failure_detector.clone(),
+        identity.greeted.clone(),
+        identity.failure_detector.clone(),
         first_number,
     );
     dispatch.add(peer_requests_address(), peer_requests);
