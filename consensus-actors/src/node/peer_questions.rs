@@ -136,22 +136,13 @@ pub(super) fn address() -> GroupId {
     GroupId::named("/questions")
 }
 
-/// Returns the peers that are up.
-pub(crate) fn answering_peers(node: &Shared) -> Vec<NodeId> {
-    node.identity
-        .greeted
-        .peers()
-        .filter(|peer| node.identity.failure_detector.is_present(*peer))
-        .collect()
-}
-
-/// Asks the [`answering_peers`], as [`ask_each`] does.
+/// Asks the peers that are up, as [`ask_each`] does.
 pub(crate) async fn ask_peers<A: DeserializeOwned>(
     node: &Shared,
     question: &Question,
     limit: Duration,
 ) -> Vec<(NodeId, A)> {
-    ask_each(node, answering_peers(node), question, limit).await
+    ask_each(node, node.identity.present_peers(), question, limit).await
 }
 
 /// Asks all of `peers` at once. Returns the answers that arrive within `limit`.

@@ -253,6 +253,11 @@ impl Identity {
         node == self.node || self.failure_detector.is_present(node)
     }
 
+    /// Returns the peers that are up.
+    pub(crate) fn present_peers(&self) -> Vec<NodeId> {
+        self.greeted.peers().filter(|peer| self.failure_detector.is_present(*peer)).collect()
+    }
+
     /// Returns which peers this node hears, if the cluster has keys.
     pub(super) fn hearing(&self) -> Hearing {
         let Some(auth) = &self.auth else { return Hearing::default() };

@@ -29,10 +29,8 @@ use crate::{
         role_slot::RoleSlot,
     },
     node::{
-        Node, Shared,
-        directory::requests::confirm_lost_acceptors,
-        hosting::node_actor::NodeActor,
-        peer_questions::{Question, answering_peers},
+        Node, Shared, directory::requests::confirm_lost_acceptors, hosting::node_actor::NodeActor,
+        peer_questions::Question,
     },
 };
 
@@ -242,7 +240,7 @@ async fn decide_anywhere(node: &Shared, name: &Name, value: &Option<Bytes>) -> F
         return answer;
     }
     let question = Question::Decide { name: Arc::clone(name), value: value.clone() };
-    for peer in answering_peers(node) {
+    for peer in node.identity.present_peers() {
         let asked = node.questions.ask_within(peer, &question, FORWARD_TIMEOUT).await;
         answer = asked.unwrap_or(Forwarded::Unanswered);
         if !matches!(answer, Forwarded::Unanswered) {

@@ -16,11 +16,7 @@ use tokio::{
 
 use crate::{
     base::error::{Code, Error, Result},
-    node::{
-        Node, Shared,
-        decisions::acceptor_sets::id_in_set,
-        peer_questions::{Question, answering_peers},
-    },
+    node::{Node, Shared, decisions::acceptor_sets::id_in_set, peer_questions::Question},
     transactions::{
         atomic_commit::{CommitProtocol, Resolve, without_voter},
         participant::{BranchInfo, Participant},
@@ -138,7 +134,7 @@ async fn find_abandoned(node: &Shared, branches: &[BranchInfo]) -> Option<Vec<Tr
     let lasting = branches.iter().filter(|branch| branch.expires > soon);
     let ids = lasting.map(|branch| branch.id).take(ASKED_MAX).collect();
     let mut abandoned = node.transactions.running.exclude_from(ids);
-    for peer in answering_peers(node) {
+    for peer in node.identity.present_peers() {
         if abandoned.is_empty() {
             return None;
         }

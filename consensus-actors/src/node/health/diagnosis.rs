@@ -68,12 +68,11 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
     let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
     let probes = runtime::join_all(probes).await.into_iter().collect();
     let detector = &node.identity.failure_detector;
-    let peers =
-        node.identity.greeted.peers().filter(|peer| detector.is_present(*peer)).map(|peer| Peer {
-            id: peer.number(),
-            clock_offset_ms: health.get(&peer).map(|health| health.clock_offset_ms),
-            relay: detector.relay_to(peer).map(NodeId::number),
-        });
+    let peers = node.identity.present_peers().into_iter().map(|peer| Peer {
+        id: peer.number(),
+        clock_offset_ms: health.get(&peer).map(|health| health.clock_offset_ms),
+        relay: detector.relay_to(peer).map(NodeId::number),
+    });
     let peers = peers.collect();
     let mut status = describe_node(node);
     let listed_keys = node.identity.auth.as_ref().map(|auth| auth.keys().keyring);

@@ -28,7 +28,7 @@ use crate::{
         region::{NO_ROLE, ShardedFamily, node_of},
     },
     net::transport::{GroupReceiver, Item, Kind},
-    node::{Shared, peer_questions::answering_peers, settings::PROGRAM_RELEASE},
+    node::{Shared, settings::PROGRAM_RELEASE},
 };
 
 /// When an unchanged report is sent again, since it may have been lost.
@@ -95,7 +95,7 @@ impl Regions {
     /// encoded unless some peer needs it.
     fn send_report(&self, node: &Shared, report: &Report) {
         let mut encoded = None;
-        for peer in answering_peers(node) {
+        for peer in node.identity.present_peers() {
             if let Some(links) = self.links.get()
                 && lock(&self.exchange).informed.insert(peer)
             {

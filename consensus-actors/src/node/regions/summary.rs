@@ -20,7 +20,6 @@ use crate::{
     node::{
         Shared,
         directory::members::{hears_majority, known_members},
-        peer_questions::answering_peers,
     },
 };
 
@@ -215,7 +214,9 @@ pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Opti
     if leaderless > 0 && (leaderless == needed.len() || only.is_some()) {
         return Some(format!("no leader known for {leaderless} of {} regions", needed.len()));
     }
-    if !needed.is_empty() && answering_peers(node).iter().any(|peer| !reports.contains_key(peer)) {
+    if !needed.is_empty()
+        && node.identity.present_peers().iter().any(|peer| !reports.contains_key(peer))
+    {
         return Some("not all peers have reported their regions".to_owned());
     }
 

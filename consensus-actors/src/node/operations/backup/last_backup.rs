@@ -18,7 +18,7 @@ use crate::{
     config::table::BACKUP_AGE_MAX,
     node::{
         Shared,
-        peer_questions::{Question, Stored, answering_peers},
+        peer_questions::{Question, Stored},
     },
     storage::durable_file::replace_json,
     surroundings::DiskPath,
@@ -58,7 +58,7 @@ impl LastBackup {
 
 pub(crate) async fn record_everywhere(node: &Shared, stored: Stored) {
     let question = Question::BackupStored(stored);
-    let peers = answering_peers(node);
+    let peers = node.identity.present_peers();
     let told = join_all(peers.into_iter().map(|peer| node.questions.ask::<()>(peer, &question)));
     timeout(TIME_LIMIT, async { tokio::join!(record(node, stored), told) }).await.ok();
 }

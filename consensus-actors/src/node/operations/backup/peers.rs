@@ -103,14 +103,14 @@ impl BackupPeers {
 
     pub(crate) fn pause_all(&self, limit: Duration) {
         self.pause.begin(limit);
-        for peer in self.present() {
+        for peer in self.identity.present_peers() {
             self.send(peer, &Message::Pause(limit));
         }
     }
 
     pub(crate) fn resume_all(&self) {
         self.pause.end();
-        for peer in self.present() {
+        for peer in self.identity.present_peers() {
             self.send(peer, &Message::Resume);
         }
     }
@@ -140,8 +140,8 @@ impl BackupPeers {
                 inventory.decisions.extend(names);
                 answered.insert(own_id);
             }
-            inventory.silent =
-                self.present().chain([own_id]).filter(|node| !answered.contains(node)).collect();
+            let asked = self.identity.present_peers().into_iter().chain([own_id]);
+            inventory.silent = asked.filter(|node| !answered.contains(node)).collect();
             let answering = acceptors.voters().filter(|node| answered.contains(node)).count();
             inventory.lacks_acceptors = answering < acceptors.majority();
             let is_complete = inventory.silent.is_empty() && !inventory.lacks_acceptors;
@@ -173,13 +173,6 @@ impl BackupPeers {
                 Message::Pause(_) | Message::Resume | Message::List => {}
             }
         }
-    }
-
-    fn present(&self) -> impl Iterator<Item = NodeId> {
-        self.identity
-            .greeted
-            .peers()
-            .filter(|peer| self.identity.failure_detector.is_present(*peer))
     }
 
     fn send(&self, peer: NodeId, message: &Message) {

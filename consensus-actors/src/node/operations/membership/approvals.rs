@@ -27,7 +27,7 @@ use crate::{
         Shared,
         data_directory::IdentityStore,
         directory::{has_begun, is_pending},
-        peer_questions::{Question, answering_peers},
+        peer_questions::Question,
     },
 };
 
@@ -441,7 +441,7 @@ pub(super) async fn missing_approvers(node: &Shared, next: &Keyring) -> Vec<Node
 
 /// Returns whether the owner of a peer has approved a keyring; `None` if the peer does not answer.
 async fn ask_for_approval(node: &Shared, peer: NodeId, digest: [u8; 32]) -> Option<bool> {
-    if !answering_peers(node).contains(&peer) {
+    if !node.identity.present_peers().contains(&peer) {
         return None;
     }
     node.questions.ask_within(peer, &Question::HasApproved(digest), ANSWER_TIMEOUT).await

@@ -20,7 +20,7 @@ use crate::{
     node::{
         Shared,
         directory::has_begun,
-        peer_questions::{Question, answering_peers, ask_each},
+        peer_questions::{Question, ask_each},
     },
     storage::journal::STALLED_AFTER,
 };
@@ -165,7 +165,7 @@ pub(in crate::node) async fn probe_own_disk(node: &Shared) {
 /// Returns the members that are up, and know the questions about changes.
 pub(super) fn surveyed_peers(node: &Shared) -> Vec<NodeId> {
     let members = node.identity.peer_table.peer_ids();
-    let mut peers = answering_peers(node);
+    let mut peers = node.identity.present_peers();
     peers.retain(|peer| members.contains(peer));
     peers
 }
