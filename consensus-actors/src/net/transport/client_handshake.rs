@@ -138,16 +138,7 @@ impl Greeting {
 /// The node's answer.
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
-    Admitted {
-        cluster: String,
-        node: NodeId,
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        is_eventual: bool,
-        #[serde(default, skip_serializing_if = "consensus_core::is_default")]
-        family_size: usize,
-        #[serde(default)]
-        key_lifetime: Option<Duration>,
-    },
+    Admitted(Host),
     Refused(Refusal),
 }
 
@@ -202,15 +193,18 @@ impl Ground {
 }
 
 /// The node that a client has reached.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Host {
     pub(crate) cluster: String,
     pub(crate) node: NodeId,
     /// Whether the group is an eventual one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_eventual: bool,
     /// The number of groups, if the client has named a family with logs; otherwise 0.
+    #[serde(default, skip_serializing_if = "consensus_core::is_default")]
     pub(crate) family_size: usize,
     /// For how long the group keeps an idempotency key. Earlier releases do not tell.
+    #[serde(default)]
     pub(crate) key_lifetime: Option<Duration>,
 }
 
@@ -226,9 +220,9 @@ pub(crate) async fn call(
     handshake::send(&mut stream.write, greeting).await?;
     let answer = handshake::receive(&mut stream.read, ANSWER_BYTES_MAX).await?;
     Ok(match handshake::parse(&answer)? {
-        Answer::Admitted { cluster, node, is_eventual, family_size, key_lifetime } => {
-            stream.check_node(node).map_err(io::Error::other)?;
-            Ok(Host { cluster, node, is_eventual, family_size, key_lifetime })
+        Answer::Admitted(host) => {
+            stream.check_node(host.node).map_err(io::Error::other)?;
+            Ok(host)
         }
         Answer::Refused(refusal) => Err(refusal),
     })
@@ -271,15 +265,8 @@ pub(super) fn check_cluster(
 }
 
 /// Accepts a client.
-pub(super) async fn admit(
-    stream: &mut Stream,
-    Host { cluster, node, is_eventual, family_size, key_lifetime }: Host,
-) -> io::Result<()> {
-    handshake::send(
-        &mut stream.write,
-        &Answer::Admitted { cluster, node, is_eventual, family_size, key_lifetime },
-    )
-    .await
+pub(super) async fn admit(stream: &mut Stream, host: Host) -> io::Result<()> {
+    handshake::send(&mut stream.write, &Answer::Admitted(host)).await
 }
 
 /// Refuses a client, and sends it the reason.
