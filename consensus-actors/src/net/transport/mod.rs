@@ -83,54 +83,35 @@ pub(crate) use requests::{ReplyTo, Requests};
 pub(crate) use seed_id::{Restore, SeedId, SeedStore};
 pub(crate) use tls_stream::Dialer;
 
-/// The kind of an item.
+/// The kind of an item. Its number is its tag in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A message between the roles of a group.
-    Message,
+    Message = 0,
     /// A client's request to the leader's replica.
-    Request,
+    Request = 1,
     /// The answer to a request.
-    Response,
+    Response = 2,
     /// The leader and the addresses of the members, for an external client.
-    ClusterInfo,
+    ClusterInfo = 3,
     /// The versions of a group that a node's program knows.
     /// For an external client that asks for it, the version of the framework that the group uses,
     /// and the time of a sync.
-    Release,
+    Release = 4,
     /// A node's report about itself.
-    Report,
+    Report = 5,
     /// The digest of a state.
-    Digest,
+    Digest = 6,
     /// The trace context of a command.
-    Trace,
+    Trace = 7,
     /// A part of a large message.
-    Fragment,
+    Fragment = 8,
     /// A message between the roles of a region, after the generations of its sender and receiver.
-    ReplicaMessage,
+    ReplicaMessage = 9,
     /// Asks for a [`Kind::Applied`] when a region has applied another index than this one.
-    Watch,
+    Watch = 10,
     /// The index that a region has applied.
-    Applied,
-}
-
-impl Kind {
-    fn tag(self) -> u8 {
-        match self {
-            Self::Message => 0,
-            Self::Request => 1,
-            Self::Response => 2,
-            Self::ClusterInfo => 3,
-            Self::Release => 4,
-            Self::Report => 5,
-            Self::Digest => 6,
-            Self::Trace => 7,
-            Self::Fragment => 8,
-            Self::ReplicaMessage => 9,
-            Self::Watch => 10,
-            Self::Applied => 11,
-        }
-    }
+    Applied = 11,
 }
 
 /// A part of a frame: a message that belongs to a group.
@@ -149,7 +130,7 @@ impl Item {
 
     fn encode(&self, out: &mut Vec<u8>) {
         put_u64(out, self.group.0);
-        out.push(self.kind.tag());
+        out.push(self.kind as u8);
         put_bytes(out, &self.bytes);
     }
 
@@ -189,7 +170,7 @@ impl Item {
 /// Appends an item, and encodes its message in place.
 pub(crate) fn put_item(out: &mut Vec<u8>, group: GroupId, kind: Kind, message: &impl Encode) {
     put_u64(out, group.0);
-    out.push(kind.tag());
+    out.push(kind as u8);
     let length = out.len();
     put_bytes(out, &[]);
     let start = out.len();

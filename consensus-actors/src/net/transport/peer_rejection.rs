@@ -1,6 +1,6 @@
 //! Why one node refuses to exchange messages with another.
 
-use std::{fmt, io};
+use std::io;
 
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,8 @@ impl Cause {
 }
 
 /// A refusal, with what to do about it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
 pub(crate) struct PeerRejection {
     pub(crate) cause: Cause,
     pub(crate) reason: String,
@@ -70,11 +71,3 @@ impl PeerRejection {
         error.get_ref().and_then(|inner| inner.downcast_ref())
     }
 }
-
-impl fmt::Display for PeerRejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.reason)
-    }
-}
-
-impl std::error::Error for PeerRejection {}

@@ -101,6 +101,7 @@ struct Shared {
 /// Returns why this node does not serve its groups, or the one that is named.
 type Readiness = Box<dyn Fn(Option<&str>) -> Option<String> + Send + Sync>;
 
+#[derive(Default)]
 struct Inner {
     peers: SortedMap<NodeId, Peer>,
     memberships: SortedMap<GroupId, Membership>,
@@ -141,23 +142,7 @@ impl PeerTable {
         store: Box<dyn Store>,
     ) -> Self {
         let storing = Storing::new(store, peers.clone());
-        let inner = Inner {
-            peers,
-            memberships: SortedMap::new(),
-            regions: BTreeSet::new(),
-            protocols: BTreeMap::new(),
-            with_other_protocol: SortedMap::new(),
-            was_member,
-            awaits_directory: false,
-            has_keys: false,
-            awaits_decision: false,
-            refused_callers: SortedMap::new(),
-            refusals: SortedMap::new(),
-            join_refusal: None,
-            retired: None,
-            other_addresses: SortedMap::new(),
-            waiting: SortedMap::new(),
-        };
+        let inner = Inner { peers, was_member, ..Inner::default() };
         let changed = Notify::new();
         let unknown_caller = Notify::new();
         // The first notification makes the waiting task read the initial content.
