@@ -459,18 +459,56 @@ impl Recovery {
 
     /// Returns the latest epoch of the nodes' keys, if they have any.
     pub(crate) fn key_epoch(&self) -> Option<u64> {
-        latest_key_epoch(&self.survivors)
+        let keys = self.survivors.iter().filter_map(|survivor| survivor.keys.as_ref());
+        keys.map(|keys| keys.keyring.epoch()).max()
     }
 
-    /// Writes the seed of the new cluster into `data`.
+    /// Writes the first state of the new cluster into `data`: the best copy of each group that was
+    /// not deleted, the data of eventual groups from all disks, and the decisions.
     pub(crate) fn write_seed(self, surroundings: &Surroundings, data: &DiskPath) -> io::Result<()> {
-        write_seed(&self.survivors, self.spans, &self.directory, surroundings, data)
+        let key_epoch = self.key_epoch();
+        let Self { survivors, spans: Spans { sharded, splits, .. }, directory } = self;
+        let mut chosen = choose(&survivors);
+        chosen.retain(|group, _| !splits.deleted.contains(group));
+        let mut additions = BTreeMap::new();
+        // The new logs begin above this index.
+        let mut index_max = 0;
+        for (group, copy) in &chosen {
+            let commands = eventual_data(&survivors, *group)?;
+            if let Some(copy) = copy {
+                index_max = index_max.max(copy.log.last().0 + commands.len() as u64);
+            }
+            additions.insert(*group, commands);
+        }
+        let last_command = chosen.values().flatten().filter_map(|copy| copy.time()).max();
+        let time = last_command.unwrap_or_default().0;
+        let mut header =
+            Header { time, index_max, sharded, splits, key_epoch, ..Header::default() };
+        for survivor in &survivors {
+            header.cluster.clone_from(&survivor.identity.cluster);
+            header.families.extend(read_families(&survivor.path)?);
+            if let Some(restore) = restore_of(survivor.seed.as_ref(), &survivor.identity) {
+                header.former_names = restore.former_names;
+            }
+        }
+        Seed::create(surroundings, data, &header, |seed| {
+            seed.decisions = decisions(&survivors, &directory)?;
+            let seed_id = seed.id;
+            for (group, copy) in &chosen {
+                mutant! { if copy.is_none() && wrong::skips_lost_group(seed, *group) { continue } }
+                match copy {
+                    Some(copy) => {
+                        seed.add_group(*group, |out| copy.write(seed_id, &additions[group], out))?
+                    }
+                    // A lost group begins empty, but from the seed like all others. Otherwise its
+                    // numbers would fall, and receivers would take its new messages for repeats. A
+                    // lost root would also take the keys of its regions.
+                    None => seed.add_group(*group, |_| Ok(()))?,
+                }
+            }
+            Ok(())
+        })
     }
-}
-
-fn latest_key_epoch(survivors: &[Survivor]) -> Option<u64> {
-    let keys = survivors.iter().filter_map(|survivor| survivor.keys.as_ref());
-    keys.map(|keys| keys.keyring.epoch()).max()
 }
 
 /// Checks each directory against each other one, in both directions. A node that has started on
@@ -709,57 +747,6 @@ pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&Group
         .flat_map(|survivor| survivor.groups.keys())
         .map(|group| (*group, best(group)))
         .collect()
-}
-
-/// Writes the first state of the new cluster into `data`: the best copy of each group that was not
-/// deleted, the data of eventual groups from all disks, and the decisions.
-fn write_seed(
-    survivors: &[Survivor],
-    Spans { sharded, splits, .. }: Spans,
-    directory: &Directory,
-    surroundings: &Surroundings,
-    data: &DiskPath,
-) -> io::Result<()> {
-    let mut chosen = choose(survivors);
-    chosen.retain(|group, _| !splits.deleted.contains(group));
-    let mut additions = BTreeMap::new();
-    // The new logs begin above this index.
-    let mut index_max = 0;
-    for (group, copy) in &chosen {
-        let commands = eventual_data(survivors, *group)?;
-        if let Some(copy) = copy {
-            index_max = index_max.max(copy.log.last().0 + commands.len() as u64);
-        }
-        additions.insert(*group, commands);
-    }
-    let key_epoch = latest_key_epoch(survivors);
-    let last_command = chosen.values().flatten().filter_map(|copy| copy.time()).max();
-    let time = last_command.unwrap_or_default().0;
-    let mut header = Header { time, index_max, sharded, splits, key_epoch, ..Header::default() };
-    for survivor in survivors {
-        header.cluster.clone_from(&survivor.identity.cluster);
-        header.families.extend(read_families(&survivor.path)?);
-        if let Some(restore) = restore_of(survivor.seed.as_ref(), &survivor.identity) {
-            header.former_names = restore.former_names;
-        }
-    }
-    Seed::create(surroundings, data, &header, |seed| {
-        seed.decisions = decisions(survivors, directory)?;
-        let seed_id = seed.id;
-        for (group, copy) in &chosen {
-            mutant! { if copy.is_none() && wrong::skips_lost_group(seed, *group) { continue } }
-            match copy {
-                Some(copy) => {
-                    seed.add_group(*group, |out| copy.write(seed_id, &additions[group], out))?
-                }
-                // A lost group begins empty, but from the seed like all others. Otherwise its
-                // numbers would fall, and receivers would take its new messages for repeats. A lost
-                // root would also take the keys of its regions.
-                None => seed.add_group(*group, |_| Ok(()))?,
-            }
-        }
-        Ok(())
-    })
 }
 
 /// Returns the commands that carry the data of an eventual group from all disks into the new

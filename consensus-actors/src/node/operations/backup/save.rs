@@ -371,10 +371,7 @@ async fn read_decisions(
     decided: &mut BTreeMap<String, Bytes>,
 ) -> Result {
     for names in names.chunks(DECISIONS_AT_ONCE) {
-        let reads = names.iter().cloned().map(|name| {
-            let node = Arc::clone(node);
-            async move { decide(&node, name, None, None).await }
-        });
+        let reads = names.iter().map(|name| decide(node, Arc::clone(name), None, None));
         let values = join_all(reads).await?;
         for (name, value) in names.iter().zip(values) {
             if let Some(value) = value {
@@ -412,12 +409,6 @@ async fn join_all<T>(
     crate::base::runtime::join_all(futures).await.into_iter().collect()
 }
 
-async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
-    join_all(groups.values().map(|group| group.read_index()))
-        .await
-        .map_err(|error| error.having(Outcome::NotApplied))
-}
-
 /// Waits until the eventual groups have all writes that were acknowledged at a quorum before. Their
 /// data is outside of the log, and is copied from this node's replica, which must first pull what
 /// it lacks from its peers.
@@ -426,7 +417,8 @@ async fn pull_eventual_data(groups: &Groups) -> Result {
     let pulls: Vec<_> = eventual.map(|(name, data)| (name, data.complete())).collect();
     if !pulls.is_empty() {
         // Without a majority, this fails sooner.
-        read_indexes(groups).await?;
+        let reads = groups.values().map(|group| group.read_index());
+        join_all(reads).await.map_err(|error| error.having(Outcome::NotApplied))?;
     }
     for (name, pull) in pulls {
         timeout(PULL_TIME_LIMIT, pull).await.map_err(|_| {
