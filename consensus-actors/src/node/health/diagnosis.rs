@@ -113,13 +113,13 @@ fn compared_settings(node: &Shared) -> SortedMap<String, SortedMap<String, Strin
     compared
 }
 
-/// How many voters elect the leader of a group under Multi-Paxos.
+/// How many voters elect the leader of a group under Multi-Paxos, where this node differs.
+#[derive(Default)]
 struct Phase1Sizes {
-    in_force: usize,
-    /// What this node's present setting says.
-    configured: usize,
-    /// What this node has stored when the group first ran here.
-    stored: Option<usize>,
+    /// The size in force, if this node's present setting says otherwise.
+    unexpected: Option<usize>,
+    /// What this node has stored when the group first ran here, if the group uses another size.
+    outvoted: Option<usize>,
 }
 
 impl Phase1Sizes {
@@ -127,22 +127,12 @@ impl Phase1Sizes {
         let membership = group.status().membership;
         let voters = membership.voters();
         let rule = lock(&group.log.status.quorum_rule).clone()?;
-        let own_report = rule.reports.get(&node).copied();
+        let in_force = rule.expected(voters)?.prepare();
+        let stored = rule.reports.get(&node).copied().map(|report| report.among(voters));
         Some(Self {
-            in_force: rule.expected(voters)?.prepare(),
-            configured: rule.phase1.among(voters),
-            stored: own_report.map(|report| report.among(voters)),
+            unexpected: (in_force != rule.phase1.among(voters)).then_some(in_force),
+            outvoted: stored.filter(|stored| *stored != in_force),
         })
-    }
-
-    /// Returns the size in force, if this node's setting says otherwise.
-    fn unexpected(&self) -> Option<usize> {
-        (self.in_force != self.configured).then_some(self.in_force)
-    }
-
-    /// Returns the stored size, if the group uses another one.
-    fn outvoted(&self) -> Option<usize> {
-        self.stored.filter(|stored| *stored != self.in_force)
     }
 }
 
@@ -162,7 +152,7 @@ fn probe(
     let can_read = is_served && group.family.is_none() && obstacle.is_none();
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed = numbers(status.membership.retired());
-    let phase1 = Phase1Sizes::of(node.id, group);
+    let phase1 = Phase1Sizes::of(node.id, group).unwrap_or_default();
     let quorum = Quorum::in_force(node, group);
     let keys = group.key_report();
     let effects = group.effect_report();
@@ -176,8 +166,8 @@ fn probe(
             None => None,
         };
         let probed = Probe {
-            first_phase1: phase1.as_ref().and_then(Phase1Sizes::outvoted),
-            phase1_in_force: phase1.as_ref().and_then(Phase1Sizes::unexpected),
+            first_phase1: phase1.outvoted,
+            phase1_in_force: phase1.unexpected,
             is_pending,
             obstacle,
             answers,

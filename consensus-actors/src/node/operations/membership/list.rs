@@ -1,27 +1,19 @@
 //! The list of the cluster's members.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_core::{Index, Membership, NodeId, Status, sorted::SortedMap};
 
 use crate::{
     answers::{Member, MemberInGroup, Members, WaitingNode},
     config::constants::DIRECTORY,
-    group::hosted::Group,
     node::Shared,
 };
 
 /// Returns the members with their groups, and the state of this node's contact with each.
 pub(crate) async fn describe_members(node: &Shared) -> Members {
-    let hosted: Vec<(String, Arc<Group>)> = {
-        let groups = node.groups.on_all_nodes();
-        groups.iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect()
-    };
-    let mut groups = Vec::with_capacity(hosted.len());
-    for (name, group) in hosted {
+    let mut groups = Vec::new();
+    for (name, group) in node.groups.on_all_nodes() {
         let status = group.status();
         let is_led_here = status.role == "leader";
         let followers = if is_led_here { group.followers().await } else { Vec::new() };
