@@ -86,19 +86,22 @@ impl Durability for RecordingDurability {
     }
 }
 
+/// Starts the actor of an empty journal on this thread.
+fn launch(disk: NodeDisk, config: Config) -> Records {
+    let (journal, _) = Journal::open(disk, JournalId(1), config).expect("it is empty");
+    JournalActor::new(journal, Box::new(|error| panic!("{error}"))).launch_here()
+}
+
 // Goal: records are reported as durable after the sync that makes them durable, not earlier, and
 // not while the disk is full.
 #[test]
 fn records_are_reported_after_the_sync() {
     let events = Events::default();
-    let disk: NodeDisk =
-        Box::new(RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::new(1.into())));
-    let (journal, _) = Journal::open(disk, JournalId(1), Config::default()).expect("it is empty");
+    let disk = RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::new(1.into()));
     let group = GroupId(1);
     actix::System::new().block_on(async {
         tokio::time::pause();
-        let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
-        let records = actor.launch_here();
+        let records = launch(Box::new(disk), Config::default());
         let durability = Arc::new(RecordingDurability(Arc::clone(&events)));
         records.register(group, durability);
         for token in 1..=2 {
@@ -118,14 +121,11 @@ fn actor_waits_until_the_disk_has_space() {
     let events = Events::default();
     let refused = Arc::new(AtomicUsize::new(0));
     let disk = RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::clone(&refused));
-    let disk: NodeDisk = Box::new(disk);
     let config = Config::builder().segment_bytes(16_384).build().expect("segments may be short");
-    let (journal, _) = Journal::open(disk, JournalId(1), config).expect("it is empty");
     let group = GroupId(1);
     actix::System::new().block_on(async {
         tokio::time::pause();
-        let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
-        let records = actor.launch_here();
+        let records = launch(Box::new(disk), config);
         records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
         let append = async |token| {
             lock(&events).clear();
@@ -165,13 +165,10 @@ impl Handler<CountSegments> for JournalActor {
 /// while the journal grows by three more segments.
 fn requests_to_a_late_group() -> usize {
     let events = Events::default();
-    let disk: NodeDisk = Box::new(MemoryDisk::new());
     let config = Config::builder().segment_bytes(16_384).build().expect("segments may be short");
-    let (journal, _) = Journal::open(disk, JournalId(1), config).expect("it is empty");
     let [idle, busy] = [1, 2].map(GroupId);
     actix::System::new().block_on(async {
-        let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
-        let records = actor.launch_here();
+        let records = launch(Box::new(MemoryDisk::new()), config);
         let Records::Durable { journal, .. } = &records else { panic!("it has a journal") };
         let mut token = Token::default();
         let mut grow_to = async |segments: usize| {
@@ -249,12 +246,9 @@ fn failed_probe_counts_as_a_stall() {
     let health_with = |device: &str| {
         let directory = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(device, directory.path().join("probe")).unwrap();
-        let disk: NodeDisk = Box::new(MemoryDisk::new());
-        let (journal, _) = Journal::open(disk, JournalId(1), Config::default()).unwrap();
         actix::System::new().block_on(async {
             tokio::time::pause();
-            let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
-            let records = actor.launch_here();
+            let records = launch(Box::new(MemoryDisk::new()), Config::default());
             records.probe_disk(&DiskPath::local(directory.path())).await;
             records.disk_health()
         })
