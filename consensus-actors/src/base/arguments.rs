@@ -8,7 +8,10 @@ use serde::{
     de::{
         DeserializeOwned, DeserializeSeed, EnumAccess, IntoDeserializer, SeqAccess, VariantAccess,
         Visitor,
-        value::{Error as Reason, MapDeserializer, SeqDeserializer},
+        value::{
+            EnumAccessDeserializer, Error as Reason, MapDeserializer, SeqAccessDeserializer,
+            SeqDeserializer,
+        },
     },
     forward_to_deserialize_any,
 };
@@ -41,8 +44,11 @@ impl Arguments<'_> {
     ) -> Result<T, String> {
         let variant = Variant { name, arguments: self.list()? };
         let built = match key {
-            None => T::deserialize(variant),
-            Some(key) => T::deserialize(ForKey { key, variant }),
+            None => T::deserialize(EnumAccessDeserializer::new(variant)),
+            Some(_) => {
+                let items = KeyThenVariant { key, variant: Some(variant) };
+                T::deserialize(SeqAccessDeserializer::new(items))
+            }
         };
         built.map_err(|error| error.to_string())
     }
@@ -89,25 +95,6 @@ pub(crate) fn check_names(mut names: Vec<&str>) -> Result<(), String> {
 }
 
 /// An operation for the state of one key, as `consensus_core::ForKey` reads it.
-struct ForKey<'a> {
-    key: &'a str,
-    variant: Variant<'a>,
-}
-
-impl<'de> Deserializer<'de> for ForKey<'de> {
-    type Error = Reason;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
-        visitor.visit_seq(KeyThenVariant { key: Some(self.key), variant: Some(self.variant) })
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
-        unit unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier
-        ignored_any
-    }
-}
-
 struct KeyThenVariant<'a> {
     key: Option<&'a str>,
     variant: Option<Variant<'a>>,
@@ -120,14 +107,11 @@ impl<'de> SeqAccess<'de> for KeyThenVariant<'de> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Reason> {
-        match (self.key.take(), self.variant.take_if(|_| self.key.is_none())) {
-            (Some(key), variant) => {
-                self.variant = variant;
-                seed.deserialize(key.into_deserializer()).map(Some)
-            }
-            (None, Some(variant)) => seed.deserialize(variant).map(Some),
-            (None, None) => Ok(None),
+        if let Some(key) = self.key.take() {
+            return seed.deserialize(key.into_deserializer()).map(Some);
         }
+        let Some(variant) = self.variant.take() else { return Ok(None) };
+        seed.deserialize(EnumAccessDeserializer::new(variant)).map(Some)
     }
 }
 
@@ -135,20 +119,6 @@ impl<'de> SeqAccess<'de> for KeyThenVariant<'de> {
 struct Variant<'a> {
     name: &'a str,
     arguments: Vec<(&'a str, Argument<'a>)>,
-}
-
-impl<'de> Deserializer<'de> for Variant<'de> {
-    type Error = Reason;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
-        visitor.visit_enum(self)
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
-        unit unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier
-        ignored_any
-    }
 }
 
 impl<'de> EnumAccess<'de> for Variant<'de> {
