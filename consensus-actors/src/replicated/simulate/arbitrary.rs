@@ -27,35 +27,20 @@ const ENTRIES_MAX: u64 = 3;
 const UNUSUAL: u64 = 24;
 
 /// Why a value could not be generated.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum GenerateError {
-    /// The type does not say which format it expects.
+    #[error(
+        "a type does not describe its format (it is untagged, internally tagged or \
+         flattened, or holds any JSON value)"
+    )]
     NoFormat,
-    /// The type has no values.
+    #[error("a type has no values")]
     NoValues,
-    /// The type refuses the value.
+    #[error("a type refuses {ATTEMPTS_MAX} values, the last one because: {0}")]
     Invalid(String),
-    /// The value would be nested too deeply.
+    #[error("a type is nested deeper than {DEPTH_MAX} levels")]
     TooDeep,
 }
-
-impl fmt::Display for GenerateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoFormat => f.write_str(
-                "a type does not describe its format (it is untagged, internally tagged or \
-                 flattened, or holds any JSON value)",
-            ),
-            Self::NoValues => f.write_str("a type has no values"),
-            Self::Invalid(why) => {
-                write!(f, "a type refuses {ATTEMPTS_MAX} values, the last one because: {why}")
-            }
-            Self::TooDeep => write!(f, "a type is nested deeper than {DEPTH_MAX} levels"),
-        }
-    }
-}
-
-impl std::error::Error for GenerateError {}
 
 impl de::Error for GenerateError {
     fn custom<T: fmt::Display>(message: T) -> Self {
@@ -341,21 +326,18 @@ struct Variant<'a> {
 
 impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
     type Error = GenerateError;
-    type Variant = Fields<'a>;
+    type Variant = Arbitrary<'a>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(
         self,
         seed: T,
-    ) -> Result<(T::Value, Fields<'a>), GenerateError> {
+    ) -> Result<(T::Value, Arbitrary<'a>), GenerateError> {
         let name: StrDeserializer<'_, GenerateError> = self.name.into_deserializer();
-        Ok((seed.deserialize(name)?, Fields(self.of)))
+        Ok((seed.deserialize(name)?, self.of))
     }
 }
 
-/// The fields of a variant.
-struct Fields<'a>(Arbitrary<'a>);
-
-impl<'de> VariantAccess<'de> for Fields<'_> {
+impl<'de> VariantAccess<'de> for Arbitrary<'_> {
     type Error = GenerateError;
 
     fn unit_variant(self) -> Result<(), GenerateError> {
@@ -366,7 +348,7 @@ impl<'de> VariantAccess<'de> for Fields<'_> {
         mut self,
         seed: T,
     ) -> Result<T::Value, GenerateError> {
-        seed.deserialize(self.0.nested()?)
+        seed.deserialize(self.nested()?)
     }
 
     fn tuple_variant<V: Visitor<'de>>(
@@ -374,7 +356,7 @@ impl<'de> VariantAccess<'de> for Fields<'_> {
         left: usize,
         visitor: V,
     ) -> Result<V::Value, GenerateError> {
-        visitor.visit_seq(Entries { of: self.0, left })
+        visitor.visit_seq(Entries { of: self, left })
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -382,6 +364,6 @@ impl<'de> VariantAccess<'de> for Fields<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, GenerateError> {
-        visitor.visit_seq(Entries { of: self.0, left: fields.len() })
+        visitor.visit_seq(Entries { of: self, left: fields.len() })
     }
 }
