@@ -7,12 +7,9 @@ use consensus_core::{
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
-/// The actor that proposes, accepts, recovers and executes instances.
-pub(crate) type Replica = RoleActor<EPaxos, epaxos::Replica>;
-
 impl Hosted for EPaxos {
     fn start(role: epaxos::Replica, context: Box<RoleContext<Self>>, first: bool) {
-        Replica::launch(role, context, first)
+        RoleActor::launch(role, context, first)
     }
 
     fn paths(state: &State) -> Option<[u64; 2]> {

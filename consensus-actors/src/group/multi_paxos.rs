@@ -1,11 +1,9 @@
-//! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
+//! Multi-Paxos's roles as actors. By default, one actor has all roles of a node. They
+//! exchange messages without a mailbox.
 
 use consensus_core::{colocated_roles::Colocated, internal::HasTail, multi_paxos::MultiPaxos};
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
-
-/// The actor with all three roles. They exchange messages without a mailbox.
-pub(crate) type Roles = RoleActor<MultiPaxos, Colocated>;
 
 impl Hosted for MultiPaxos {
     const COLLECTS_ENTRIES: bool = true;
@@ -15,7 +13,7 @@ impl Hosted for MultiPaxos {
     const TICKS_AT_START: bool = true;
 
     fn start(role: Colocated, context: Box<RoleContext<Self>>, first: bool) {
-        Roles::launch(role, context, first)
+        RoleActor::launch(role, context, first)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consensus_core::{
     Input, WallTime,
     internal::{is_checkpoint_disputed, is_pbft_paused, log_time_of},
-    pbft::{self, Control, Pbft, Request, Role, State},
+    pbft::{Control, Pbft, Request, Role, State},
     server::ProtocolOutput,
 };
 
@@ -14,21 +14,12 @@ use crate::group::{
     status::{EpochKeys, PbftLog},
 };
 
-/// The actor of the replica that proposes.
-pub(crate) type Primary = RoleActor<Pbft, pbft::Primary>;
-
-/// The actor of a replica that votes on the primary's proposals.
-pub(crate) type Backup = RoleActor<Pbft, pbft::Backup>;
-
-/// The actor of a replica that waits for the next view.
-pub(crate) type ViewChanging = RoleActor<Pbft, pbft::ViewChanging>;
-
 impl Hosted for Pbft {
     fn start(role: Role, context: Box<RoleContext<Self>>, first: bool) {
         match role {
-            Role::Primary(role) => Primary::launch(role, context, first),
-            Role::Backup(role) => Backup::launch(role, context, first),
-            Role::ViewChanging(role) => ViewChanging::launch(role, context, first),
+            Role::Primary(role) => RoleActor::launch(role, context, first),
+            Role::Backup(role) => RoleActor::launch(role, context, first),
+            Role::ViewChanging(role) => RoleActor::launch(role, context, first),
         }
     }
 
