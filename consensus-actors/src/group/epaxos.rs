@@ -5,19 +5,22 @@ use consensus_core::{
     internal::is_epaxos_paused,
 };
 
-use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
+use crate::{
+    base::sync::lock,
+    group::{
+        role::{Hosted, HostedLog, RoleActor, RoleContext},
+        status::GroupStatus,
+    },
+};
 
 impl Hosted for EPaxos {
     fn start(role: epaxos::Replica, context: Box<RoleContext<Self>>, first: bool) {
         RoleActor::launch(role, context, first)
     }
 
-    fn paths(state: &State) -> Option<[u64; 2]> {
-        Some(state.paths())
-    }
-
-    fn is_paused_for_change(state: &State) -> Option<bool> {
-        Some(is_epaxos_paused(state))
+    fn publish_details(state: &State, status: &GroupStatus) {
+        *lock(&status.paths) = Some(state.paths());
+        status.set_paused_for_change(is_epaxos_paused(state));
     }
 }
 

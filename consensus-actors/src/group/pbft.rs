@@ -9,9 +9,12 @@ use consensus_core::{
     server::ProtocolOutput,
 };
 
-use crate::group::{
-    role::{Hosted, HostedLog, RoleActor, RoleContext},
-    status::{EpochKeys, PbftLog},
+use crate::{
+    base::sync::lock,
+    group::{
+        role::{Hosted, HostedLog, RoleActor, RoleContext},
+        status::{EpochKeys, GroupStatus, PbftLog},
+    },
 };
 
 impl Hosted for Pbft {
@@ -23,15 +26,12 @@ impl Hosted for Pbft {
         }
     }
 
-    fn pbft_log(state: &State) -> Option<PbftLog> {
-        Some(PbftLog {
+    fn publish_details(state: &State, status: &GroupStatus) {
+        *lock(&status.pbft_log) = PbftLog {
             time: log_time_of(state),
             is_snapshot_disputed: is_checkpoint_disputed(state),
-        })
-    }
-
-    fn is_paused_for_change(state: &State) -> Option<bool> {
-        Some(is_pbft_paused(state))
+        };
+        status.set_paused_for_change(is_pbft_paused(state));
     }
 
     fn take_notices(state: &mut State) -> Vec<ProtocolOutput> {

@@ -34,7 +34,7 @@ use crate::{
         replica::{Mail, Origin, ProtocolHandle, ReplicaHandle},
         role::{EffectSink, Hosted, HostedLog},
         role_slot::{InputSink, RoleSlot},
-        status::{EpochKeys, GroupStatus, PbftLog},
+        status::{EpochKeys, GroupStatus},
     },
     net::transport::{Arena, GroupReceiver, Item, Kind, Links, PeerAuth, PeerTable, send_all},
     storage::{
@@ -231,16 +231,8 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
         self.channels.replica.run(|host| host.on_new_keys());
     }
 
-    fn publish_pause(&mut self, is_paused: bool) {
-        self.publisher.group_status.set_paused_for_change(is_paused);
-    }
-
-    fn publish_paths(&mut self, paths: [u64; 2]) {
-        *lock(&self.publisher.group_status.paths) = Some(paths);
-    }
-
-    fn publish_pbft_log(&mut self, log: PbftLog) {
-        *lock(&self.publisher.group_status.pbft_log) = log;
+    fn group_status(&self) -> Option<&GroupStatus> {
+        Some(&self.publisher.group_status)
     }
 }
 

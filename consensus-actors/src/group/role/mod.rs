@@ -32,7 +32,7 @@ use crate::{
     base::{abort::AbortOnPanic, clock::NodeClock, runtime},
     group::{
         role_slot::{InputSink, RoleSlot, SlotRequest},
-        status::{EpochKeys, PbftLog},
+        status::{EpochKeys, GroupStatus},
     },
 };
 
@@ -47,19 +47,8 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
     /// Starts the actor of `role`, which takes over `context`.
     fn start(role: Self::Role, context: Box<RoleContext<Self>>, first: bool);
 
-    /// Returns how many proposals took the fast path, and how many there were, if there is one.
-    fn paths(_: &Self::State) -> Option<[u64; 2]> {
-        None
-    }
-
-    fn pbft_log(_: &Self::State) -> Option<PbftLog> {
-        None
-    }
-
-    /// Returns whether the group has paused for a change of members, if the protocol does that.
-    fn is_paused_for_change(_: &Self::State) -> Option<bool> {
-        None
-    }
+    /// Publishes the parts of the group's status that only this protocol has.
+    fn publish_details(_: &Self::State, _: &GroupStatus) {}
 
     /// Removes the outputs for the replica that only this protocol has.
     fn take_notices(_: &mut Self::State) -> Vec<ProtocolOutput> {
@@ -108,12 +97,10 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn compact(&mut self, before: Token);
     /// Publishes the status for operators.
     fn publish(&mut self, status: Status);
-    /// Publishes [`Hosted::paths`].
-    fn publish_paths(&mut self, _: [u64; 2]) {}
-    /// Publishes [`Hosted::pbft_log`].
-    fn publish_pbft_log(&mut self, _: PbftLog) {}
-    /// Publishes [`Hosted::is_paused_for_change`].
-    fn publish_pause(&mut self, _: bool) {}
+    /// Returns the status for [`Hosted::publish_details`].
+    fn group_status(&self) -> Option<&GroupStatus> {
+        None
+    }
     /// Publishes [`Hosted::take_new_keys`].
     fn publish_keys(&mut self, _: EpochKeys) {}
     fn is_replica_on_disk(&self) -> bool {
@@ -198,14 +185,8 @@ impl<P: Hosted> RoleContext<P> {
             self.sink.publish_keys(keys);
         }
         self.sink.publish(status);
-        if let Some(paths) = P::paths(&self.state) {
-            self.sink.publish_paths(paths);
-        }
-        if let Some(log) = P::pbft_log(&self.state) {
-            self.sink.publish_pbft_log(log);
-        }
-        if let Some(is_paused) = P::is_paused_for_change(&self.state) {
-            self.sink.publish_pause(is_paused);
+        if let Some(group_status) = self.sink.group_status() {
+            P::publish_details(&self.state, group_status);
         }
         self.slot.set_at_rest(P::is_idle(&self.state) && self.outputs.is_empty());
     }
