@@ -54,7 +54,7 @@ pub(crate) struct Services {
 
 /// The replica of an eventual group.
 pub(crate) struct EventualReplica {
-    core: Replica,
+    pub(super) core: Replica,
     services: Services,
     shared: Arc<Shared>,
     effects: Vec<Effect>,
@@ -95,6 +95,18 @@ impl EventualReplica {
             idle: Vec::new(),
         };
         (actor, shared)
+    }
+
+    /// Notifies `waiter` when no caller waits.
+    pub(super) fn notify_when_idle(&mut self, waiter: oneshot::Sender<()>) {
+        self.idle.push(waiter);
+        self.step(Vec::new());
+    }
+
+    /// The node stops, so the queries of watches must not wait any more.
+    pub(super) fn close_watches(&mut self) {
+        self.core.close_watches(&mut self.effects);
+        self.step(Vec::new());
     }
 
     fn start_calls(&mut self, waiting: Vec<(Request, Caller)>) {
@@ -250,24 +262,10 @@ impl Message for Raise {
     type Result = ();
 }
 
-/// Requests a notification when no caller waits.
-pub(crate) struct NotifyWhenIdle(pub(crate) oneshot::Sender<()>);
+/// Calls a function with the actor, for any rare request.
+pub(super) struct Run(pub(super) Box<dyn FnOnce(&mut EventualReplica) + Send>);
 
-impl Message for NotifyWhenIdle {
-    type Result = ();
-}
-
-/// The node stops, so the queries of watches must not wait any more.
-pub(crate) struct CloseWatches;
-
-impl Message for CloseWatches {
-    type Result = ();
-}
-
-/// Calls a function with the replica.
-pub(crate) struct Inspect(pub(crate) Box<dyn FnOnce(&Replica) + Send>);
-
-impl Message for Inspect {
+impl Message for Run {
     type Result = ();
 }
 
@@ -332,32 +330,12 @@ impl Handler<Raise> for EventualReplica {
     }
 }
 
-impl Handler<NotifyWhenIdle> for EventualReplica {
+impl Handler<Run> for EventualReplica {
     type Result = ();
 
-    fn handle(&mut self, NotifyWhenIdle(waiter): NotifyWhenIdle, _: &mut Self::Context) {
+    fn handle(&mut self, Run(job): Run, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
-        self.idle.push(waiter);
-        self.step(Vec::new());
-    }
-}
-
-impl Handler<CloseWatches> for EventualReplica {
-    type Result = ();
-
-    fn handle(&mut self, _: CloseWatches, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("eventual replica");
-        self.core.close_watches(&mut self.effects);
-        self.step(Vec::new());
-    }
-}
-
-impl Handler<Inspect> for EventualReplica {
-    type Result = ();
-
-    fn handle(&mut self, Inspect(read): Inspect, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("eventual replica");
-        read(&self.core);
+        job(self);
     }
 }
 

@@ -19,7 +19,7 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use super::{
-    actor::{CloseWatches, EventualReplica, Inspect, NotifyWhenIdle, Step, Wake},
+    actor::{EventualReplica, Run, Step, Wake},
     request::Addressee,
 };
 use crate::{
@@ -135,13 +135,13 @@ impl Inbox {
     /// Ends the watches on this node, which stops. Those of remote clients go on at another node.
     pub(crate) fn close_watches(&self) {
         self.shared.are_watches_closed.store(true, Relaxed);
-        self.actor.do_send(CloseWatches);
+        self.actor.do_send(Run(Box::new(EventualReplica::close_watches)));
     }
 
     /// Returns a receiver that is ready when no caller waits for an answer.
     pub(crate) fn idle(&self) -> oneshot::Receiver<()> {
         let (waits, idle) = oneshot::channel();
-        self.actor.do_send(NotifyWhenIdle(waits));
+        self.actor.do_send(Run(Box::new(|actor| actor.notify_when_idle(waits))));
         idle
     }
 
@@ -167,7 +167,7 @@ impl Inbox {
         read: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.actor.do_send(Inspect(Box::new(|replica| drop(answer.send(read(replica))))));
+        self.actor.do_send(Run(Box::new(|actor| drop(answer.send(read(&actor.core))))));
         answered.await.ok()
     }
 }
