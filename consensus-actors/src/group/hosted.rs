@@ -474,7 +474,7 @@ impl Group {
             self.log.protocol.request_follower_progress(answer);
             return answered.await.unwrap_or_default();
         }
-        self.log.replica().run(|host| host.request_follower_progress(answer));
+        self.log.replica().run(|host| host.context.protocol.request_follower_progress(answer));
         answered
             .await
             .into_iter()

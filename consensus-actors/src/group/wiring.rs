@@ -359,7 +359,7 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
             None => self.slot.set_presence(peer, present),
         }
         if present {
-            self.replica.run(move |host| host.on_peer_reachable(peer));
+            self.replica.input(server::Input::PeerReachable(peer));
         }
     }
 }

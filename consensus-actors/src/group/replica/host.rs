@@ -23,7 +23,7 @@ use consensus_core::{
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    Mail, Origin, ReplicaContext, ReplicaHandle,
+    Host, Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
     change_notices::ChangeNotices,
     deliveries::{Failures, describe_full_outbox},
@@ -112,6 +112,92 @@ pub(crate) struct ReplicaHost {
     pub(super) is_behind: bool,
 }
 
+impl Host for ReplicaHost {
+    fn on_started(&mut self, me: ReplicaHandle) {
+        if self.context.family.is_some() {
+            self.delete_replica();
+        } else {
+            self.begin(me);
+        }
+        self.flush(self.context.clock.now());
+    }
+
+    /// Keeps a call for [`Self::start_calls`]. Returns whether it is the first.
+    fn add_call(&mut self, call: PendingCall) -> bool {
+        self.new_calls.push(call);
+        self.new_calls.len() == 1
+    }
+
+    fn handle(&mut self, mail: Mail) -> Option<Mail> {
+        let _guard = AbortOnPanic("replica");
+        let mut now = self.context.clock.now();
+        if let Some(simulation) = simulation::hooks() {
+            self.server.set_outbox_shrunk(simulation.are_outboxes_shrunk());
+        }
+        let has_role_run = matches!(mail, Mail::Work { has_role_run: true });
+        match mail {
+            Mail::Wake(wake) => {
+                wake.take_calls(&mut self.new_calls);
+                self.start_calls(now);
+            }
+            Mail::StartCalls => self.start_calls(now),
+            Mail::Outputs(outputs) => {
+                if let Some(disk) = &self.on_disk {
+                    disk.prefetch_for_entries(&outputs);
+                }
+                if outputs.iter().any(|output| matches!(output, ProtocolOutput::Apply(_))) {
+                    self.plan_announcement();
+                }
+                self.step(now, Input::Protocol(outputs));
+            }
+            Mail::Requests(from, requests) => self.on_requests(now, &from, requests),
+            Mail::Responses(all) => {
+                for response in all {
+                    self.step(now, Input::Response(response));
+                }
+            }
+            Mail::Tick => self.step(now, Input::Tick),
+            Mail::Work { .. } => self.is_working = false,
+            Mail::Run(job) => {
+                job(self);
+                now = self.context.clock.now();
+            }
+            Mail::Stop => return None,
+        }
+        let mut next = None;
+        if !self.is_working && self.server.has_work() {
+            // A leader with many commands first lets its role send the newest ones, so that the
+            // followers write them meanwhile.
+            let waits = !has_role_run
+                && self.server.proposed() > LEADER_COMMANDS_MIN
+                && self.context.protocol.has_inputs();
+            if !waits {
+                now = self.work(now);
+            }
+            self.is_working = self.server.has_work();
+            next = self.is_working.then_some(Mail::Work { has_role_run: waits });
+        }
+        self.flush(now);
+        next
+    }
+
+    fn on_stopped(&mut self) {
+        self.on_disk = None;
+        self.context.group_status.feed.close();
+        if let Some(thread) = self.context.thread_to_end.take() {
+            thread.stop();
+        }
+        // At the end of time, no waiting call can start.
+        let released = self.gate.release(Time::MAX);
+        for call in released.refused.into_iter().chain(released.expired) {
+            call.refuse(Error::stopping(Outcome::NotApplied));
+        }
+        for caller in self.server.drain_callers() {
+            caller.send(Err(Error::stopping(Outcome::Unknown)));
+        }
+    }
+}
+
 /// Inputs.
 impl ReplicaHost {
     pub(crate) fn boxed(
@@ -153,15 +239,6 @@ impl ReplicaHost {
             has_progressed: Arc::default(),
             is_behind: false,
         })
-    }
-
-    pub(super) fn on_started(&mut self, me: ReplicaHandle) {
-        if self.context.family.is_some() {
-            self.delete_replica();
-        } else {
-            self.begin(me);
-        }
-        self.flush(self.context.clock.now());
     }
 
     /// Gives a region a replica on this node. `me` is the handle of its parts.
@@ -216,10 +293,6 @@ impl ReplicaHost {
         self.input(Input::PeerReachable(self.context.node));
     }
 
-    pub(crate) fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
-        self.context.protocol.request_follower_progress(answer);
-    }
-
     /// Returns the replica, if it has its state.
     pub(crate) fn present_replica(&self) -> Option<&AnyReplica> {
         (self.server.has_replica() && !self.server.is_lent() && !self.server.is_restoring())
@@ -242,22 +315,6 @@ impl ReplicaHost {
         self.renew_spare();
     }
 
-    pub(super) fn on_stopped(&mut self) {
-        self.on_disk = None;
-        self.context.group_status.feed.close();
-        if let Some(thread) = self.context.thread_to_end.take() {
-            thread.stop();
-        }
-        // At the end of time, no waiting call can start.
-        let released = self.gate.release(Time::MAX);
-        for call in released.refused.into_iter().chain(released.expired) {
-            call.refuse(Error::stopping(Outcome::NotApplied));
-        }
-        for caller in self.server.drain_callers() {
-            caller.send(Err(Error::stopping(Outcome::Unknown)));
-        }
-    }
-
     pub(super) fn me(&self) -> ReplicaHandle {
         self.me.clone().expect("an actor starts before it handles mail")
     }
@@ -277,60 +334,6 @@ impl ReplicaHost {
             lifetime_ms: usage.lifetime.as_millis() as u64,
             setting_ms: config.key_lifetime.as_millis() as u64,
         })
-    }
-
-    /// Handles mail. Returns the mail with which the actor must go on, if work is left.
-    pub(super) fn handle(&mut self, mail: Mail) -> Option<Mail> {
-        let _guard = AbortOnPanic("replica");
-        let mut now = self.context.clock.now();
-        if let Some(simulation) = simulation::hooks() {
-            self.server.set_outbox_shrunk(simulation.are_outboxes_shrunk());
-        }
-        let has_role_run = matches!(mail, Mail::Work { has_role_run: true });
-        match mail {
-            Mail::Wake(wake) => {
-                wake.take_calls(&mut self.new_calls);
-                self.start_calls(now);
-            }
-            Mail::StartCalls => self.start_calls(now),
-            Mail::Outputs(outputs) => {
-                if let Some(disk) = &self.on_disk {
-                    disk.prefetch_for_entries(&outputs);
-                }
-                if outputs.iter().any(|output| matches!(output, ProtocolOutput::Apply(_))) {
-                    self.plan_announcement();
-                }
-                self.step(now, Input::Protocol(outputs));
-            }
-            Mail::Requests(from, requests) => self.on_requests(now, &from, requests),
-            Mail::Responses(all) => {
-                for response in all {
-                    self.step(now, Input::Response(response));
-                }
-            }
-            Mail::Tick => self.step(now, Input::Tick),
-            Mail::Work { .. } => self.is_working = false,
-            Mail::Run(job) => {
-                job(self);
-                now = self.context.clock.now();
-            }
-            Mail::Stop => return None,
-        }
-        let mut next = None;
-        if !self.is_working && self.server.has_work() {
-            // A leader with many commands first lets its role send the newest ones, so that the
-            // followers write them meanwhile.
-            let waits = !has_role_run
-                && self.server.proposed() > LEADER_COMMANDS_MIN
-                && self.context.protocol.has_inputs();
-            if !waits {
-                now = self.work(now);
-            }
-            self.is_working = self.server.has_work();
-            next = self.is_working.then_some(Mail::Work { has_role_run: waits });
-        }
-        self.flush(now);
-        next
     }
 
     /// Passes an input to the server. Its effects wait for [`Self::carry_out`].
@@ -532,10 +535,6 @@ impl ReplicaHost {
 
     pub(crate) fn on_trace_context(&mut self, message: &[u8]) {
         self.spans.on_context(message);
-    }
-
-    pub(crate) fn on_peer_reachable(&mut self, peer: NodeId) {
-        self.input(Input::PeerReachable(peer));
     }
 }
 

@@ -74,24 +74,6 @@ trait Host: Send {
     fn on_stopped(&mut self);
 }
 
-impl Host for ReplicaHost {
-    fn on_started(&mut self, me: ReplicaHandle) {
-        self.on_started(me);
-    }
-
-    fn add_call(&mut self, call: PendingCall) -> bool {
-        self.add_call(call)
-    }
-
-    fn handle(&mut self, mail: Mail) -> Option<Mail> {
-        self.handle(mail)
-    }
-
-    fn on_stopped(&mut self) {
-        self.on_stopped();
-    }
-}
-
 impl ReplicaHost {
     /// Starts the replica's actor on a thread, by default on this one.
     pub(crate) fn launch(self: Box<Self>, thread: Option<&Thread>) -> io::Result<ReplicaHandle> {

@@ -19,12 +19,6 @@ use crate::{
 };
 
 impl ReplicaHost {
-    /// Keeps a call for [`Self::start_calls`]. Returns whether it is the first.
-    pub(super) fn add_call(&mut self, call: PendingCall) -> bool {
-        self.new_calls.push(call);
-        self.new_calls.len() == 1
-    }
-
     pub(super) fn start_calls(&mut self, now: Time) {
         self.gate.sync_time_ms = self.context.reports.sync_time_ms().into();
         let mut calls = mem::take(&mut self.new_calls);

@@ -258,7 +258,7 @@ impl ReplicaFile {
         // A commit that has failed may have taken effect, and may need the space of the new file.
         file.commit(changes, kind).inspect_err(|_| self.discard_unfinished())?;
         if let Some(mut rewrite) = rewrite {
-            match rewrite.repeat_commit(changes, kind) {
+            match rewrite.target.commit(changes, kind) {
                 Ok(()) => *lock(&self.rewrite) = Some(rewrite),
                 Err(error) => self.abandon_rewrite(error)?,
             }

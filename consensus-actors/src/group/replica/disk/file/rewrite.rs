@@ -6,7 +6,7 @@
 
 use consensus_core::rows::Order;
 
-use super::{Changes, Commit, RowError, RowView, budget::row_bytes, engine::RowFile};
+use super::{Changes, RowError, RowView, budget::row_bytes, engine::RowFile};
 
 /// No table has the number 255.
 const END_OF_KEYS: &[u8] = &[u8::MAX];
@@ -29,14 +29,6 @@ impl Rewrite {
     /// The source must have no spilled changes yet, because only later ones reach the target.
     pub(super) fn begin(target: RowFile) -> Self {
         Self { target, first_uncopied: Vec::new() }
-    }
-
-    pub(super) fn repeat_commit(
-        &mut self,
-        changes: &Changes,
-        kind: Commit,
-    ) -> Result<(), RowError> {
-        self.target.commit(changes, kind)
     }
 
     /// Copies rows that take about so much memory. Returns whether they were the last.
