@@ -166,10 +166,6 @@ impl GroupStatus {
     pub(crate) fn new(clock: NodeClock) -> Self {
         let status = Status { role: "follower", ..Status::default() };
         let now = Mutex::new((status, Index::ZERO));
-        let snapshots = Mutex::default();
-        let has_calls = AtomicBool::new(false);
-        let changes = broadcast::Sender::new(1);
-        let applies = broadcast::Sender::new(1);
         let release = Mutex::new(ReleaseStatus {
             versions: Versions::FIRST,
             program: 1,
@@ -177,13 +173,11 @@ impl GroupStatus {
             stopped: None,
             stopped_on: Vec::new(),
         });
-        let caught_up = AtomicBool::new(false);
         let voter_time = Mutex::new((clock.now(), WallTime::default()));
-        let transactions = Mutex::default();
         Self {
             clock,
             now,
-            snapshots,
+            snapshots: Mutex::default(),
             snapshot_failure: Mutex::default(),
             storage: Mutex::default(),
             quorum_rule: Mutex::default(),
@@ -194,13 +188,13 @@ impl GroupStatus {
             is_paused_for_change: AtomicBool::new(false),
             release,
             key_lifetime_ms: AtomicU64::new(KEY_LIFETIME.as_millis() as u64),
-            has_calls,
+            has_calls: AtomicBool::new(false),
             has_route: AtomicBool::new(false),
-            caught_up,
-            changes,
-            applies,
+            caught_up: AtomicBool::new(false),
+            changes: broadcast::Sender::new(1),
+            applies: broadcast::Sender::new(1),
             voter_time,
-            transactions,
+            transactions: Mutex::default(),
             byzantine: Mutex::default(),
             pbft_log: Mutex::default(),
             paths: Mutex::default(),
