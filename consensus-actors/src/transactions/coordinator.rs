@@ -71,30 +71,21 @@ type Replies = Result<Vec<Bytes>>;
 
 /// Runs a transaction.
 struct Run {
-    plan: Arc<Plan>,
-    first_routes: Option<Arc<Plan>>,
+    work: Work,
     admitted: Admitted,
     deadline: Instant,
     source: Source,
     answer: oneshot::Sender<Replies>,
 }
 
-/// Runs a transaction of services, whose decision is stored outside of groups.
-struct RunWithoutGroup {
-    protocol: CommitProtocol,
-    calls: Vec<PlannedCall>,
-    fence: Option<Arc<Fence>>,
-    admitted: Admitted,
-    deadline: Instant,
-    source: Source,
-    answer: oneshot::Sender<Replies>,
+enum Work {
+    /// A transaction whose decision is stored in a group.
+    WithHome { plan: Arc<Plan>, first_routes: Option<Arc<Plan>> },
+    /// A transaction of services, whose decision is stored outside of groups.
+    WithoutGroup { protocol: CommitProtocol, calls: Vec<PlannedCall>, fence: Option<Arc<Fence>> },
 }
 
 impl Message for Run {
-    type Result = ();
-}
-
-impl Message for RunWithoutGroup {
     type Result = ();
 }
 
@@ -131,10 +122,7 @@ impl CoordinatorHandle {
         let deadline = Instant::now() + timeout;
         let first_routes = plan.routed().ok();
         let admitted = self.admission.admit(first_routes.as_ref().unwrap_or(&plan), timeout)?;
-        let source = Source::current();
-        let (answer, answered) = oneshot::channel();
-        self.address.do_send(Run { plan, first_routes, admitted, deadline, source, answer });
-        answered.await.map_err(|_| Error::stopping(Outcome::Unknown))?
+        self.submit(Work::WithHome { plan, first_routes }, admitted, deadline).await
     }
 
     pub(super) async fn run_without_group(
@@ -145,17 +133,14 @@ impl CoordinatorHandle {
     ) -> Replies {
         let deadline = Instant::now() + timeout;
         let admitted = self.admission.admit_services(&calls, timeout)?;
+        let work = Work::WithoutGroup { protocol, calls, fence: Fence::current() };
+        self.submit(work, admitted, deadline).await
+    }
+
+    async fn submit(&self, work: Work, admitted: Admitted, deadline: Instant) -> Replies {
         let source = Source::current();
         let (answer, answered) = oneshot::channel();
-        self.address.do_send(RunWithoutGroup {
-            protocol,
-            calls,
-            fence: Fence::current(),
-            admitted,
-            deadline,
-            source,
-            answer,
-        });
+        self.address.do_send(Run { work, admitted, deadline, source, answer });
         answered.await.map_err(|_| Error::stopping(Outcome::Unknown))?
     }
 }
@@ -173,10 +158,16 @@ impl Handler<Run> for Coordinator {
             return;
         }
         let coordination = Rc::clone(&self.0);
-        let Run { plan, first_routes, admitted, deadline, source, answer } = run;
+        let Run { work, admitted, deadline, source, answer } = run;
         let transaction = async move {
-            let commit = || coordination.repeat(&plan, first_routes, deadline);
-            run_in_turn(admitted, commit, answer).await;
+            let replies = match admitted.turn(|| answer.is_closed()).await {
+                Ok((place, _key_use)) => {
+                    // The box keeps a transaction small while it waits.
+                    place.leave(Box::pin(coordination.commit(work, deadline)).await)
+                }
+                Err(refusal) => Err(refusal),
+            };
+            answer.send(replies).ok();
         };
         if source != Source::Caller {
             runtime::spawn(source.scope(transaction));
@@ -186,37 +177,19 @@ impl Handler<Run> for Coordinator {
     }
 }
 
-impl Handler<RunWithoutGroup> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, run: RunWithoutGroup, _: &mut Self::Context) {
-        if !runtime::is_running() {
-            return;
-        }
-        let RunWithoutGroup { protocol, calls, fence, admitted, deadline, source, answer } = run;
-        let services = Arc::clone(&self.0.services);
-        runtime::spawn(source.scope(async move {
-            let commit = || atomic_commit::commit(services, protocol, calls, fence, deadline);
-            run_in_turn(admitted, commit, answer).await;
-        }));
-    }
-}
-
-/// Runs a transaction when its wait at the gate is over.
-async fn run_in_turn<F: Future<Output = Replies>>(
-    admitted: Admitted,
-    commit: impl FnOnce() -> F,
-    answer: oneshot::Sender<Replies>,
-) {
-    let replies = match admitted.turn(|| answer.is_closed()).await {
-        // The box keeps a transaction small while it waits.
-        Ok((place, _key_use)) => place.leave(Box::pin(commit()).await),
-        Err(refusal) => Err(refusal),
-    };
-    answer.send(replies).ok();
-}
-
 impl Coordination {
+    async fn commit(self: &Rc<Self>, work: Work, deadline: Instant) -> Replies {
+        match work {
+            Work::WithHome { plan, first_routes } => {
+                self.repeat(&plan, first_routes, deadline).await
+            }
+            Work::WithoutGroup { protocol, calls, fence } => {
+                let services = Arc::clone(&self.services);
+                atomic_commit::commit(services, protocol, calls, fence, deadline).await
+            }
+        }
+    }
+
     /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
     async fn repeat(
         self: &Rc<Self>,
