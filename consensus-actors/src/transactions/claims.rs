@@ -25,7 +25,7 @@ use super::{
     attempt::{Answered, Attempt, End},
     branch::HomeGroup,
     requests::{describe, of_begin},
-    services::send_with,
+    services::send,
 };
 use crate::base::{
     error::{Code, Result},
@@ -107,7 +107,7 @@ impl Attempt {
     ) -> impl Future<Output = Result<Answer>> + use<> {
         let key = key_home.key.clone().expect("the home of a key has that key");
         let command = TransactionCommand::Begin { id: self.id, key };
-        send_with(Arc::clone(&key_home.sink), &command, task.as_ref(), Some(self.time_left()))
+        send(Arc::clone(&key_home.sink), &command, task.as_ref(), Some(self.time_left()))
     }
 
     /// Returns where the decision is stored if a claim has succeeded, and else the attempt's end.

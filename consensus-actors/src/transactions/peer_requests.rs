@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     atomic_commit::{CommitProtocol, Forget, Prepared, with_voter, without_voter},
     participant::{BranchInfo, Vote},
-    services::{TransactionServices, send_with},
+    services::{TransactionServices, send},
 };
 use crate::{
     base::{
@@ -375,7 +375,7 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
                     TransactionCommand::Resolve { id, expires } if is_demand => {
                         services.demand_decision(group, id, expires).await
                     }
-                    other => send_with(sink, &other, task.as_ref(), None).await,
+                    other => send(sink, &other, task.as_ref(), None).await,
                 },
                 (None, None) => return Answer::NotHere,
             };
@@ -392,9 +392,15 @@ fn read_entry(mut entry: Bytes) -> Result<(TransactionCommand, Option<KeyTask>),
 }
 
 impl PeerRequests {
-    /// Returns a peer that hosts a family, and the number of its groups there. Peers that do not
-    /// answer soon are passed over.
-    async fn count_groups(&self, family: &str) -> Option<(NodeId, u64)> {
+    /// Returns a peer that hosts a family, and the number of its groups there. A node that has just
+    /// started waits a little for its first connection, if it `has_peers`. Peers that do not answer
+    /// soon are passed over.
+    pub(crate) async fn find_family(&self, family: &str, has_peers: bool) -> Option<(NodeId, u64)> {
+        let mut tries = if has_peers { CONNECTION_TRIES } else { 0 };
+        while tries > 0 && self.greeted.peers().next().is_none() {
+            sleep(CONNECTION_PAUSE).await;
+            tries -= 1;
+        }
         for peer in self.candidates(family) {
             let request = Request::CountGroups { family: family.to_owned() };
             let answer = timeout(COUNT_TIME_LIMIT, self.ask(peer, &request)).await;
@@ -403,17 +409,6 @@ impl PeerRequests {
             }
         }
         None
-    }
-
-    /// Returns a peer that hosts a family, and the number of its groups there. A node that has just
-    /// started waits a little for its first connection, if it `has_peers`.
-    pub(crate) async fn find_family(&self, family: &str, has_peers: bool) -> Option<(NodeId, u64)> {
-        let mut tries = if has_peers { CONNECTION_TRIES } else { 0 };
-        while tries > 0 && self.greeted.peers().next().is_none() {
-            sleep(CONNECTION_PAUSE).await;
-            tries -= 1;
-        }
-        self.count_groups(family).await
     }
 
     /// Returns whether some peer says that it runs an attempt which makes progress.

@@ -20,7 +20,7 @@ use super::{
     branch::{Branch, HomeGroup, Plan, Target},
     participant::{self, BranchInfo},
     replies,
-    services::{ask, ask_with_age, send, send_with},
+    services::{ask, ask_with_age, send},
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -38,7 +38,7 @@ impl Attempt {
         let command = TransactionCommand::Begin { id: self.id, key };
         let left = self.time_left();
         self.request(async move {
-            match send(sink, &command, Some(left)).await {
+            match send(sink, &command, None, Some(left)).await {
                 Ok(Answer::Done) => (Event::Begun, None, Answered::Nothing),
                 // The coordinator ends the transaction, which has not changed anything.
                 Ok(Answer::Repeated { replies, others }) => {
@@ -195,11 +195,11 @@ impl Attempt {
         let home = Arc::clone(&self.home.sink);
         let left = self.time_left();
         let Some(fence) = self.plan.fence.clone() else {
-            return send_with(home, &command, task.as_ref(), Some(left)).left_future();
+            return send(home, &command, task.as_ref(), Some(left)).left_future();
         };
         let checked = async move {
             fence.check(left).await?;
-            send_with(home, &command, task.as_ref(), Some(left)).await
+            send(home, &command, task.as_ref(), Some(left)).await
         };
         checked.boxed_local().right_future()
     }
@@ -210,7 +210,7 @@ impl Attempt {
         let sink = Arc::clone(&self.home.sink);
         self.request(async move {
             loop {
-                let answer = send(Arc::clone(&sink), &command, None).await;
+                let answer = send(Arc::clone(&sink), &command, None, None).await;
                 match answer {
                     Ok(Answer::Decided(Some(decision))) => {
                         return (Event::Resolved(decision), None, Answered::Nothing);
@@ -253,7 +253,7 @@ impl Attempt {
                 let stores_key = has_scope && decision == Decision::Commit;
                 let task = stores_key.then(|| KeyTask::Store(self.kept_replies.clone()));
                 let finish = TransactionCommand::Finish { id, decision };
-                let answer = send_with(Arc::clone(sink), &finish, task.as_ref(), None);
+                let answer = send(Arc::clone(sink), &finish, task.as_ref(), None);
                 self.request(answer.map(move |answer| {
                     if let Ok(Answer::Finished { overridden: Some(_) }) = answer {
                         tracing::error!(

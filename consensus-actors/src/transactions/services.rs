@@ -266,7 +266,7 @@ impl TransactionServices {
             return Ok(answer);
         }
         match (self.group(id), self.peers()) {
-            (Some(sink), _) => send_with(sink, command, task, deadline).await,
+            (Some(sink), _) => send(sink, command, task, deadline).await,
             (None, Some(peers)) => peers.send_to_group(id, command, task, false).await,
             (None, None) => Err(Error::stopping(Outcome::NotApplied)),
         }
@@ -308,17 +308,9 @@ fn takes_demands(sink: &Arc<dyn CallSink>) -> bool {
     takes_demands && !KnownBug::LocksOutlastWrongClock.is_back()
 }
 
-/// Sends an entry of a transaction at once. The future returns the group's answer.
-pub(crate) fn send(
-    sink: Arc<dyn CallSink>,
-    command: &TransactionCommand,
-    deadline: Option<Duration>,
-) -> impl Future<Output = Result<Answer>> + use<> {
-    send_with(sink, command, None, deadline)
-}
-
-/// Does the same for an entry that may have a task for an idempotency key.
-pub(super) fn send_with(
+/// Sends an entry of a transaction at once, with its task for an idempotency key if it has one. The
+/// future returns the group's answer.
+pub(super) fn send(
     sink: Arc<dyn CallSink>,
     command: &TransactionCommand,
     task: Option<&KeyTask>,
