@@ -5,11 +5,12 @@ use bytes::Bytes;
 use super::{
     ballot::Ballot,
     values::Values,
-    wire::{put_values, take_values, values_bytes},
+    wire::{take_values, values_bytes},
 };
 use crate::{
     base::codec::{
-        Decode, DecodeError, Encode, put_u32, put_u64, take_bool, take_u8, take_u32, take_u64,
+        Decode, DecodeError, Encode, put_list, put_option, put_u32, put_u64, take_option, take_u8,
+        take_u32, take_u64,
     },
     contract::log::Index,
     protocols::single_decree::paxos::Round,
@@ -76,15 +77,12 @@ impl Encode for Record {
                 ballot.encode(out);
                 put_u64(out, first.0);
                 put_u64(out, chosen.0);
-                put_values(out, values);
+                put_list(out, values);
             }
             Self::Forgotten { upto, promised, chosen } => {
                 out.push(4);
                 put_u64(out, upto.0);
-                out.push(u8::from(promised.is_some()));
-                if let Some(ballot) = promised {
-                    ballot.encode(out);
-                }
+                put_option(out, promised.as_ref());
                 put_u32(out, chosen.len() as u32);
                 for (ballot, slot) in chosen {
                     ballot.encode(out);
@@ -112,8 +110,7 @@ impl Decode for Record {
             }),
             4 => {
                 let upto = Index(take_u64(input)?);
-                let has_promised = take_bool(input)?;
-                let promised = if has_promised { Some(Ballot::decode(input)?) } else { None };
+                let promised = take_option(input)?;
                 let mut chosen = Vec::new();
                 for _ in 0..take_u32(input)? {
                     chosen.push((Ballot::decode(input)?, Index(take_u64(input)?)));

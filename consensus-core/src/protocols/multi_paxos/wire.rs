@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     base::codec::{
-        Decode, DecodeError, Encode, put_bytes, put_duration, put_u32, put_u64, take_bool,
-        take_bytes, take_duration, take_u8, take_u32, take_u64,
+        Decode, DecodeError, Encode, put_bytes, put_duration, put_list, put_option, put_u32,
+        put_u64, take_bool, take_bytes, take_duration, take_option, take_u8, take_u32, take_u64,
     },
     contract::{log::Index, membership::Membership, process::Ticket},
     storage::snapshot::SnapshotId,
@@ -43,20 +43,12 @@ impl Decode for Value {
     }
 }
 
-/// Returns about how many bytes [`put_values`] appends.
+/// Returns about how many bytes an encoded list of values has.
 pub(super) fn values_bytes(values: &[Value]) -> usize {
     4 + values.iter().map(|value| Value::BESIDES_COMMAND + value.size()).sum::<usize>()
 }
 
-/// Appends the number of values, then the values.
-pub(super) fn put_values(out: &mut Vec<u8>, values: &[Value]) {
-    put_u32(out, values.len() as u32);
-    for value in values {
-        value.encode(out);
-    }
-}
-
-/// Reads what [`put_values`] wrote.
+/// Reads the number of values, then the values.
 pub(super) fn take_values(input: &mut Bytes) -> Result<Values, DecodeError> {
     let count = take_count(input, 1)?;
     if count == 1 {
@@ -129,10 +121,7 @@ impl Encode for Message {
                 out.push(2);
                 ballot.encode(out);
                 put_slots(out, &[*first]);
-                out.push(u8::from(transfer.is_some()));
-                if let Some(told) = transfer {
-                    told.encode(out);
-                }
+                put_option(out, transfer.as_ref());
             }
             Self::Accept { ballot, first, values, chosen } => {
                 out.push(3);
@@ -161,10 +150,7 @@ impl Encode for Message {
                 out.push(8);
                 ballot.encode(out);
                 put_slots(out, &[*first, *upto, *last, *base]);
-                put_u32(out, votes.len() as u32);
-                for vote in votes {
-                    vote.encode(out);
-                }
+                put_list(out, votes);
             }
             Self::Nack { ballot, promised } => {
                 out.push(9);
@@ -244,7 +230,7 @@ impl Encode for Message {
             Self::Learned { first, values, chosen } => {
                 out.push(21);
                 put_slots(out, &[*first, *chosen]);
-                put_values(out, values);
+                put_list(out, values);
             }
             Self::Offer { snapshot } => {
                 out.push(22);
@@ -271,7 +257,7 @@ impl Encode for Message {
 fn put_proposal(out: &mut Vec<u8>, ballot: &Ballot, first: Index, values: &Values, chosen: Index) {
     ballot.encode(out);
     put_slots(out, &[first, chosen]);
-    put_values(out, values);
+    put_list(out, values);
 }
 
 impl Decode for Message {
@@ -282,12 +268,11 @@ impl Decode for Message {
         let tag = take_u8(input)?;
         Ok(match tag {
             1 => Self::Canvass { ballot: Ballot::decode(input)? },
-            2 => {
-                let ballot = Ballot::decode(input)?;
-                let first = take_index(input)?;
-                let transfer = if take_bool(input)? { Some(Ballot::decode(input)?) } else { None };
-                Self::Prepare { ballot, first, transfer }
-            }
+            2 => Self::Prepare {
+                ballot: Ballot::decode(input)?,
+                first: take_index(input)?,
+                transfer: take_option(input)?,
+            },
             3 | 17 => {
                 let ballot = Ballot::decode(input)?;
                 let first = take_index(input)?;

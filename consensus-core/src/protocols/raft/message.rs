@@ -376,21 +376,13 @@ impl Decode for Entry {
     }
 }
 
-/// Returns the approximate number of bytes that [`put_entries`] appends.
+/// Returns the approximate number of bytes of an encoded list of entries.
 pub(super) fn entries_bytes(entries: &[Entry]) -> usize {
     const ENTRY_BYTES: usize = 13;
     4 + entries.iter().map(|entry| ENTRY_BYTES + entry.payload.size()).sum::<usize>()
 }
 
-/// Appends the number of entries, then each entry.
-pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
-    put_u32(out, entries.len() as u32);
-    for entry in entries {
-        entry.encode(out);
-    }
-}
-
-/// Reads what [`put_entries`] wrote.
+/// Reads the number of entries, then each entry.
 pub(super) fn take_entries(input: &mut Bytes) -> Result<Vec<Entry>, DecodeError> {
     // An entry takes at least nine bytes. The check keeps a false count from allocating memory.
     const ENTRY_BYTES_MIN: usize = 9;

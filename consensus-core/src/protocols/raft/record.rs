@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::message::{Entry, Term, entries_bytes, put_entries, take_entries};
+use super::message::{Entry, Term, entries_bytes, take_entries};
 use crate::{
-    base::codec::{Decode, DecodeError, Encode, put_u64, take_bool, take_u8, take_u64},
+    base::codec::{Decode, DecodeError, Encode, put_list, put_u64, take_bool, take_u8, take_u64},
     contract::{log::Index, membership::voters::NodeId},
     storage::snapshot::Cut,
 };
@@ -55,7 +55,7 @@ impl Encode for Record {
             Self::Append { after, entries } => {
                 out.push(2);
                 put_u64(out, after.0);
-                put_entries(out, entries);
+                put_list(out, entries);
             }
             Self::Snapshot { cut, replaces } => {
                 out.push(3);

@@ -2,13 +2,11 @@
 
 use bytes::Bytes;
 
-use super::message::{
-    AppendResult, Message, SnapshotResult, Term, entries_bytes, put_entries, take_entries,
-};
+use super::message::{AppendResult, Message, SnapshotResult, Term, entries_bytes, take_entries};
 use crate::{
     base::codec::{
-        Decode, DecodeError, Encode, put_bytes, put_duration, put_u32, put_u64, take_bool,
-        take_bytes, take_duration, take_u8, take_u32, take_u64,
+        Decode, DecodeError, Encode, put_bytes, put_duration, put_list, put_u32, put_u64,
+        take_bool, take_bytes, take_duration, take_u8, take_u32, take_u64,
     },
     contract::log::Index,
     storage::snapshot::SnapshotId,
@@ -43,7 +41,7 @@ impl Encode for Message {
                 put_u64(out, prev_index.0);
                 put_u64(out, prev_term.0);
                 put_u64(out, commit.0);
-                put_entries(out, entries);
+                put_list(out, entries);
             }
             Self::AppendReply { term, result: AppendResult::Matched(index) } => {
                 out.push(4);
