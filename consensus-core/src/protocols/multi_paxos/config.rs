@@ -11,7 +11,7 @@ use crate::{
     base::bug_switch::Bugs,
     contract::{
         membership::{Membership, voters::NodeId},
-        process::{Address, GroupId, RoleId},
+        process::{Address, GroupId},
     },
     protocols::{
         leadership::{self, PRIORITY_DEFAULT, check_lease, check_timing},
@@ -297,12 +297,6 @@ impl Config {
         self.bugs
     }
 
-    /// Returns how many acceptors must accept a value before the leader treats it as chosen.
-    pub(super) fn needed_to_choose(&self) -> usize {
-        let needed = self.quorums().accept();
-        needed.max(1)
-    }
-
     /// Returns whether this known bug was put back.
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.bugs.has(mutant)
@@ -310,21 +304,17 @@ impl Config {
 
     /// Returns the address of a node's proposer.
     pub(super) fn proposer(&self, node: NodeId) -> Address {
-        self.at(node, PROPOSER)
+        Address { node, seat: PROPOSER }
     }
 
     /// Returns the address of a node's acceptor.
     pub(super) fn acceptor(&self, node: NodeId) -> Address {
-        self.at(node, ACCEPTOR)
+        Address { node, seat: ACCEPTOR }
     }
 
     /// Returns the address of a node's learner.
     pub(super) fn learner(&self, node: NodeId) -> Address {
-        self.at(node, LEARNER)
-    }
-
-    fn at(&self, node: NodeId, seat: RoleId) -> Address {
-        Address { node, seat }
+        Address { node, seat: LEARNER }
     }
 }
 

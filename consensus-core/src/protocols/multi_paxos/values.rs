@@ -1,11 +1,6 @@
 //! The values of consecutive slots.
 
-use std::{
-    fmt,
-    hash::{Hash, Hasher},
-    ops::Deref,
-    sync::Arc,
-};
+use std::{fmt, ops::Deref, sync::Arc};
 
 use super::message::Value;
 
@@ -13,12 +8,13 @@ use super::message::Value;
 ///
 /// A single value is stored inline, without an allocation: its command is shared anyway. Batches
 /// have a single value when a client sends one command at a time.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Values(Storage);
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 enum Storage {
     One(Value),
+    /// Never exactly one, so that equal values are stored alike.
     Many(Arc<[Value]>),
 }
 
@@ -63,20 +59,6 @@ impl From<&[Value]> for Values {
 impl FromIterator<Value> for Values {
     fn from_iter<I: IntoIterator<Item = Value>>(values: I) -> Self {
         values.into_iter().collect::<Vec<_>>().into()
-    }
-}
-
-impl PartialEq for Values {
-    fn eq(&self, other: &Self) -> bool {
-        **self == **other
-    }
-}
-
-impl Eq for Values {}
-
-impl Hash for Values {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        (**self).hash(state);
     }
 }
 

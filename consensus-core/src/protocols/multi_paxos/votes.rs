@@ -15,10 +15,10 @@ use crate::{
 /// Values of consecutive slots that were accepted together: a batch, or the part of it that is
 /// still valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::protocols::multi_paxos) struct Run {
-    pub(in crate::protocols::multi_paxos) ballot: Ballot,
+pub(super) struct Run {
+    pub(super) ballot: Ballot,
     /// The slot of the first value.
-    pub(in crate::protocols::multi_paxos) first: Index,
+    pub(super) first: Index,
     batch: Values,
     /// The part of the batch that is still valid; never empty.
     part: Range<usize>,
@@ -31,24 +31,24 @@ impl Run {
     }
 
     /// Returns the last slot.
-    pub(in crate::protocols::multi_paxos) fn last(&self) -> Index {
+    pub(super) fn last(&self) -> Index {
         Index(self.first.0 + (self.part.len() as u64 - 1))
     }
 
     /// Returns the values.
-    pub(in crate::protocols::multi_paxos) fn values(&self) -> &[Value] {
+    pub(super) fn values(&self) -> &[Value] {
         self.batch.get(self.part.clone()).unwrap_or_default()
     }
 
     /// Returns the values of the slots after `after`.
-    pub(in crate::protocols::multi_paxos) fn values_after(&self, after: Index) -> &[Value] {
+    pub(super) fn values_after(&self, after: Index) -> &[Value] {
         let known = (after.0 + 1).saturating_sub(self.first.0);
         let known = usize::try_from(known).unwrap_or(usize::MAX);
         self.values().get(known..).unwrap_or_default()
     }
 
     /// Returns the values as a batch to send. Nothing is copied if the whole batch is valid.
-    pub(in crate::protocols::multi_paxos) fn batch(&self) -> Values {
+    pub(super) fn batch(&self) -> Values {
         if self.part.len() == self.batch.len() {
             Values::clone(&self.batch)
         } else {
@@ -65,7 +65,7 @@ impl Run {
     }
 
     /// Returns the part after slot `after`, unless it is empty.
-    pub(in crate::protocols::multi_paxos) fn after_slot(mut self, after: Index) -> Option<Self> {
+    pub(super) fn after_slot(mut self, after: Index) -> Option<Self> {
         let dropped = usize::try_from((after.0 + 1).saturating_sub(self.first.0)).ok()?;
         let start = self.part.start.checked_add(dropped)?;
         self.part.start = start.min(self.part.end);
@@ -79,7 +79,7 @@ const LINEAR_SEARCH_MAX: usize = 4;
 
 /// The value accepted last in each slot after `base`. Slots may be missing.
 #[derive(Clone, Debug, Default)]
-pub(in crate::protocols::multi_paxos) struct Votes {
+pub(super) struct Votes {
     base: Index,
     /// Sorted by slot, without overlaps.
     runs: VecDeque<Run>,
@@ -88,17 +88,17 @@ pub(in crate::protocols::multi_paxos) struct Votes {
 
 impl Votes {
     /// Returns the last slot that was discarded.
-    pub(in crate::protocols::multi_paxos) fn base(&self) -> Index {
+    pub(super) fn base(&self) -> Index {
         self.base
     }
 
     /// Returns the last slot in which a value was accepted or discarded.
-    pub(in crate::protocols::multi_paxos) fn last(&self) -> Index {
+    pub(super) fn last(&self) -> Index {
         self.runs.back().map_or(self.base, Run::last)
     }
 
     /// Returns the ballot in which the last value of a slot was accepted.
-    pub(in crate::protocols::multi_paxos) fn ballot(&self, slot: Index) -> Option<Ballot> {
+    pub(super) fn ballot(&self, slot: Index) -> Option<Ballot> {
         self.at(slot).map(|run| run.ballot)
     }
 
@@ -116,12 +116,7 @@ impl Votes {
 
     /// Returns whether all these slots were accepted in this ballot. Discarded slots count as
     /// accepted.
-    pub(in crate::protocols::multi_paxos) fn has(
-        &self,
-        ballot: Ballot,
-        first: Index,
-        last: Index,
-    ) -> bool {
+    pub(super) fn has(&self, ballot: Ballot, first: Index, last: Index) -> bool {
         let mut slot = first.max(self.base.next());
         if slot.max(last) > self.last() {
             return slot > last;
@@ -139,12 +134,7 @@ impl Votes {
     }
 
     /// Accepts a batch. It replaces earlier values in its slots.
-    pub(in crate::protocols::multi_paxos) fn accept(
-        &mut self,
-        ballot: Ballot,
-        first: Index,
-        batch: Values,
-    ) {
+    pub(super) fn accept(&mut self, ballot: Ballot, first: Index, batch: Values) {
         if batch.is_empty() {
             return;
         }
@@ -168,7 +158,7 @@ impl Votes {
     }
 
     /// Discards all slots up to `upto`.
-    pub(in crate::protocols::multi_paxos) fn forget(&mut self, upto: Index) {
+    pub(super) fn forget(&mut self, upto: Index) {
         self.base = self.base.max(upto);
         let gone = self.runs.partition_point(|run| run.last() <= upto);
         // Moves the smaller part.
@@ -188,31 +178,24 @@ impl Votes {
     }
 
     /// Frees a part of the discarded runs.
-    pub(in crate::protocols::multi_paxos) fn on_tick(&mut self) {
+    pub(super) fn on_tick(&mut self) {
         self.discarded.on_tick();
     }
 
     /// Returns what was accepted from slot `first` on.
-    pub(in crate::protocols::multi_paxos) fn from(
-        &self,
-        first: Index,
-    ) -> impl Iterator<Item = Run> + '_ {
+    pub(super) fn from(&self, first: Index) -> impl Iterator<Item = Run> + '_ {
         let runs = self.runs.range(self.position(first)..);
         runs.filter_map(move |run| run.clone().after_slot(first.previous()))
     }
 
     /// Returns the run that contains a slot.
-    pub(in crate::protocols::multi_paxos) fn at(&self, slot: Index) -> Option<&Run> {
+    pub(super) fn at(&self, slot: Index) -> Option<&Run> {
         self.runs.get(self.position(slot)).filter(|run| run.first <= slot)
     }
 
     /// Returns the votes from slot `first` on that fit into `bytes_max`, but at least one. The
     /// second value is the last slot that they cover.
-    pub(in crate::protocols::multi_paxos) fn page(
-        &self,
-        first: Index,
-        bytes_max: usize,
-    ) -> (Vec<Vote>, Index) {
+    pub(super) fn page(&self, first: Index, bytes_max: usize) -> (Vec<Vote>, Index) {
         let mut votes = Vec::new();
         let mut bytes = 0;
         for run in self.from(first) {

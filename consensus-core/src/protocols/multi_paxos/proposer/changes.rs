@@ -127,7 +127,7 @@ impl Handoff {
 impl State {
     /// Gives up leadership between two configurations.
     pub(super) fn abandon_handoff(&mut self, handoff: Handoff, out: &mut Effects<Role>) {
-        if self.leader() == Some(self.config.id()) {
+        if self.leader == Some(self.config.id()) {
             self.follow(None, out);
         }
         handoff.retire(self, out);

@@ -4,10 +4,7 @@ use super::{super::Control, Next, Proposer, ProposerState, Role};
 use crate::{
     base::time::Time,
     client::Admin,
-    contract::{
-        membership::{change::Change, voters::NodeId},
-        process::{Effect, Effects, Ticket},
-    },
+    contract::process::{Effect, Effects, Ticket},
     protocols::leadership::ReadState,
 };
 
@@ -30,12 +27,7 @@ impl Proposer {
                     self.state.read_without_leader(now, reads, out);
                 }
             },
-            Control::Admin(ticket, Admin::Transfer { to }) => {
-                self.on_transfer(now, ticket, to, out);
-            }
-            Control::Admin(ticket, Admin::Change(change)) => {
-                self.on_change(now, ticket, change, out);
-            }
+            Control::Admin(ticket, admin) => self.on_admin(now, ticket, admin, out),
             Control::Resign(ticket) => return self.on_resign(now, ticket, out),
             Control::StorageFull(full) => self.state.storage_full = full,
             Control::Behind(behind) => self.state.behind = behind,
@@ -46,46 +38,19 @@ impl Proposer {
         Next::Stay
     }
 
-    pub(super) fn on_change(
-        &mut self,
-        now: Time,
-        ticket: Ticket,
-        change: Change,
-        out: &mut Effects<Role>,
-    ) {
-        match &mut self.role_state {
-            ProposerState::Leading(leading) => {
-                leading.on_change(&mut self.state, now, (ticket, change), out);
-            }
-            ProposerState::Follower(_)
-            | ProposerState::PreVote(_)
-            | ProposerState::Preparing(_) => {
-                self.state.refuse([ticket], out);
-            }
-        }
-    }
-
-    pub(super) fn on_transfer(
-        &mut self,
-        now: Time,
-        ticket: Ticket,
-        to: Option<NodeId>,
-        out: &mut Effects<Role>,
-    ) {
-        match &mut self.role_state {
-            ProposerState::Leading(leading) => {
-                leading.on_transfer(&mut self.state, now, (ticket, to), out);
-            }
-            ProposerState::Follower(_)
-            | ProposerState::PreVote(_)
-            | ProposerState::Preparing(_) => {
-                self.state.refuse([ticket], out);
-            }
+    fn on_admin(&mut self, now: Time, ticket: Ticket, admin: Admin, out: &mut Effects<Role>) {
+        let state = &mut self.state;
+        let ProposerState::Leading(leading) = &mut self.role_state else {
+            return state.refuse([ticket], out);
+        };
+        match admin {
+            Admin::Transfer { to } => leading.on_transfer(state, now, (ticket, to), out),
+            Admin::Change(change) => leading.on_change(state, now, (ticket, change), out),
         }
     }
 
     pub(super) fn on_resign(&mut self, now: Time, ticket: Ticket, out: &mut Effects<Role>) -> Next {
-        self.state.resign();
+        self.state.resigned = true;
         match &mut self.role_state {
             ProposerState::Leading(leading) => {
                 leading.on_transfer(&mut self.state, now, (ticket, None), out);

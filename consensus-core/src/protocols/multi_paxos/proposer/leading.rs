@@ -255,7 +255,7 @@ impl Leading {
     pub(super) fn choose(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
         let before = self.chosen();
         let own = state.config.id();
-        let missed = self.batches.choose(state.config.needed_to_choose(), own);
+        let missed = self.batches.choose(state.config.quorums().accept(), own);
         let upto = self.chosen();
         if upto == before {
             return;
@@ -368,7 +368,7 @@ impl Leading {
     /// Steps down. A later leader may still choose the values that are not chosen yet, so their
     /// outcome is unknown.
     pub(super) fn retire(mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
-        if state.leader() == Some(state.config.id()) {
+        if state.leader == Some(state.config.id()) {
             state.follow(None, out);
         }
         state.reset_election_timer(now);

@@ -12,7 +12,6 @@
 mod batches;
 mod changes;
 mod controls;
-mod fitness;
 mod leading;
 mod pre_vote;
 mod preparing;
@@ -190,7 +189,7 @@ impl Proposer {
         };
         let followed = self.state.leader_ballot().map(|ballot| ballot.round.0);
         status.role = role;
-        status.leader = self.state.leader();
+        status.leader = self.state.leader;
         status.term = self.ballot().map(|ballot| ballot.round.0).max(followed).unwrap_or_default();
         status.committed = status.committed.max(self.state.known);
         status.last = status.last.max(last);

@@ -157,7 +157,7 @@ impl Progress {
         };
         while let Some(unanswered) = self.unanswered.pop_front_if(late) {
             self.unanswered_bytes -= unanswered.bytes;
-            if let Some(batch) = batches.unchosen(unanswered.first, config.needed_to_choose()) {
+            if let Some(batch) = batches.unchosen(unanswered.first, config.quorums().accept()) {
                 self.propose(ballot, interval, batch, batches.chosen(), out);
             }
         }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// A Promise without its ballot.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PromisePage {
     pub(super) first: Index,
     pub(super) votes: Vec<Vote>,
@@ -221,13 +221,7 @@ mod tests {
             let mut promises = promises(3);
             for place in order {
                 let (from, part) = &parts[place];
-                let PromisePage { first, votes, upto, last, base } = part;
-                let first = *first;
-                let upto = *upto;
-                let last = *last;
-                let base = *base;
-                let page = PromisePage { first, votes: votes.clone(), upto, last, base };
-                assert!(promises.add(node(*from), page));
+                assert!(promises.add(node(*from), part.clone()));
             }
             assert_eq!(promises.count_complete(Index(99)), 3);
             assert_eq!(texts(&promises, 2), ["3@1", "-", "5@2", "-", "7@4", "8@2"]);

@@ -45,14 +45,6 @@ impl Config {
     }
 }
 
-/// Returns whether reads of this level may be answered under a lease.
-fn allows_lease(level: ReadLevel) -> bool {
-    match level {
-        ReadLevel::Lease => true,
-        ReadLevel::Linearizable | ReadLevel::Stale { .. } | ReadLevel::After { .. } => false,
-    }
-}
-
 impl Leading {
     /// Answers reads under a lease, or lets acceptors confirm them.
     pub(super) fn on_read(
@@ -68,7 +60,7 @@ impl Leading {
             let Some(Read { ticket, level }) = state.try_local_read(now, read, out) else {
                 continue;
             };
-            if from_lease && allows_lease(level) {
+            if from_lease && level == ReadLevel::Lease {
                 out.push(Effect::ReadReady { ticket, at: self.chosen() });
             } else if self.reads.len() >= limit {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });

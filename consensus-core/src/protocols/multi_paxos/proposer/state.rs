@@ -24,9 +24,8 @@ pub(super) struct State {
     highest_round: Round,
     /// The latest round that this proposer has used. It never uses it again, even after a crash.
     used: Round,
-    persisting: Token,
     durable: Token,
-    /// The record of `used`.
+    /// The latest record, which is that of `used`.
     round_token: Token,
     /// Records older than this one were released.
     compacted: Token,
@@ -83,7 +82,6 @@ impl State {
             config,
             highest_round: used,
             used,
-            persisting: last,
             durable: last,
             round_token: last,
             compacted: first.unwrap_or_default(),
@@ -137,15 +135,14 @@ impl State {
     }
 
     fn persist_round(&mut self, out: &mut Effects<Role>) -> Token {
-        self.persisting = self.persisting.next();
-        self.round_token = self.persisting;
+        self.round_token = self.round_token.next();
         let record = Record::Round(self.used);
-        out.push(Effect::Persist { token: self.persisting, record });
-        self.persisting
+        out.push(Effect::Persist { token: self.round_token, record });
+        self.round_token
     }
 
     pub(super) fn on_persisted(&mut self, upto: Token, out: &mut Effects<Role>) {
-        assert!(upto <= self.persisting, "only written records can become durable");
+        assert!(upto <= self.round_token, "only written records can become durable");
         self.durable = self.durable.max(upto);
         if self.round_token <= self.durable && self.round_token > self.compacted {
             self.compacted = self.round_token;
@@ -223,11 +220,6 @@ impl State {
     /// Returns the latest ballot from whose leader a message was received.
     pub(super) fn leader_ballot(&self) -> Option<Ballot> {
         self.leader_ballot
-    }
-
-    /// Returns the leader, as far as this proposer knows.
-    pub(super) fn leader(&self) -> Option<NodeId> {
-        self.leader
     }
 
     /// Notes that this proposer leads.

@@ -16,6 +16,11 @@ impl State {
         self.timer.reset(now + shortest, spread);
     }
 
+    /// Returns whether this proposer may lead: its node is an acceptor, and does not shut down.
+    pub(super) fn may_campaign(&self) -> bool {
+        self.config.is_acceptor(self.config.id()) && !self.resigned
+    }
+
     /// Returns whether the election timer ran out for a proposer that may not campaign. Then it
     /// must leave the election to other nodes.
     pub(super) fn must_leave_election(&self, now: Time) -> bool {

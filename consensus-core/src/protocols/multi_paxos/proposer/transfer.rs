@@ -75,7 +75,7 @@ impl State {
     /// Gives up a transfer if this proposer no longer leads, and no other node has become the
     /// leader in time.
     pub(super) fn expire_transfer(&mut self, now: Time, out: &mut Effects<Role>) {
-        let leads = self.leader() == Some(self.config.id());
+        let leads = self.leader == Some(self.config.id());
         let lapsed = |transfer: &mut Transfer| !leads && now >= transfer.due;
         let Some(transfer) = self.transfer.take_if(lapsed) else { return };
         for ticket in transfer.tickets {
