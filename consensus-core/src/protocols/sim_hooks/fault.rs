@@ -3,7 +3,7 @@
 
 use std::{fmt, str::FromStr};
 
-use super::incident::{Incident, Tally};
+use super::incident::Incident;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -363,12 +363,12 @@ impl FromStr for Profile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     faults: [u64; KINDS],
-    incidents: Tally,
+    incidents: [u64; Incident::ALL.len()],
 }
 
 impl Default for Counts {
     fn default() -> Self {
-        Self { faults: [0; KINDS], incidents: Tally::default() }
+        Self { faults: [0; KINDS], incidents: [0; Incident::ALL.len()] }
     }
 }
 
@@ -382,7 +382,9 @@ impl Counts {
 
     /// Counts an incident.
     pub(crate) fn count_incident(&mut self, incident: Incident) {
-        self.incidents.count(incident);
+        if let Some(count) = self.incidents.get_mut(incident.place()) {
+            *count += 1;
+        }
     }
 
     /// Returns how many there were of a kind.
@@ -392,7 +394,7 @@ impl Counts {
 
     /// Returns how many incidents there were of a kind.
     pub fn of_incident(&self, incident: Incident) -> u64 {
-        self.incidents.of(incident)
+        self.incidents.get(incident.place()).copied().unwrap_or_default()
     }
 
     /// Adds the counts of another run.
@@ -400,7 +402,9 @@ impl Counts {
         for (mine, theirs) in self.faults.iter_mut().zip(other.faults) {
             *mine += theirs;
         }
-        self.incidents.add(&other.incidents);
+        for (mine, theirs) in self.incidents.iter_mut().zip(other.incidents) {
+            *mine += theirs;
+        }
     }
 
     /// Returns the kinds of `promised` that happened less than once in ten runs, and so were hardly

@@ -59,8 +59,6 @@ pub enum Incident {
     LentState,
 }
 
-const KINDS: usize = Incident::ALL.len();
-
 impl Incident {
     /// All kinds.
     pub const ALL: &'static [Self] = &[
@@ -140,28 +138,6 @@ impl FromStr for Incident {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         Self::ALL.iter().copied().find(|incident| incident.name() == text).ok_or(())
-    }
-}
-
-/// How many incidents of each kind there were.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally([u64; KINDS]);
-
-impl Tally {
-    pub(crate) fn count(&mut self, incident: Incident) {
-        if let Some(count) = self.0.get_mut(incident.place()) {
-            *count += 1;
-        }
-    }
-
-    pub(crate) fn of(&self, incident: Incident) -> u64 {
-        self.0.get(incident.place()).copied().unwrap_or_default()
-    }
-
-    pub(crate) fn add(&mut self, other: &Self) {
-        for (mine, theirs) in self.0.iter_mut().zip(other.0) {
-            *mine += theirs;
-        }
     }
 }
 
