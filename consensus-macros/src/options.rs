@@ -77,12 +77,7 @@ impl Entry {
 
     /// Returns the option's value as a string.
     pub(crate) fn string(&self) -> Result<LitStr> {
-        match &self.value {
-            Value::Assigned(value) => {
-                syn::parse2(value.clone()).map_err(|_| self.form("a string: `{} = \"..\"`"))
-            }
-            Value::None | Value::List(_) => Err(self.form("a string: `{} = \"..\"`")),
-        }
+        syn::parse2(self.assigned()).map_err(|_| self.form("a string: `{} = \"..\"`"))
     }
 
     /// Returns the option's value as a word.
@@ -99,8 +94,7 @@ impl Entry {
     /// For `read = stale(max_lag = "1s")` these are `stale` and `max_lag = "1s"`.
     pub(crate) fn word_with_list(&self) -> Result<(Ident, Option<TokenStream>)> {
         let head = self.first_word()?;
-        let Value::Assigned(value) = &self.value else { return Ok((head, None)) };
-        let mut rest = value.clone().into_iter().skip(1);
+        let mut rest = self.assigned().into_iter().skip(1);
         match (rest.next(), rest.next()) {
             (None, _) => Ok((head, None)),
             (Some(TokenTree::Group(group)), None)
@@ -114,12 +108,9 @@ impl Entry {
 
     /// Returns the first word of the option's value: `stale` for `read = stale("1s")`.
     pub(crate) fn first_word(&self) -> Result<Ident> {
-        match &self.value {
-            Value::Assigned(value) => match value.clone().into_iter().next() {
-                Some(TokenTree::Ident(word)) => Ok(word),
-                _ => self.word(),
-            },
-            Value::None | Value::List(_) => self.word(),
+        match self.assigned().into_iter().next() {
+            Some(TokenTree::Ident(word)) => Ok(word),
+            _ => self.word(),
         }
     }
 
@@ -133,10 +124,7 @@ impl Entry {
 
     /// Returns the option's value as a whole number, 1 or more.
     pub(crate) fn number(&self) -> Result<LitInt> {
-        let number = match &self.value {
-            Value::Assigned(value) => syn::parse2::<LitInt>(value.clone()).ok(),
-            Value::None | Value::List(_) => None,
-        };
+        let number = syn::parse2::<LitInt>(self.assigned()).ok();
         let fits = |number: &LitInt| number.base10_parse::<u64>().is_ok_and(|value| value > 0);
         number.filter(fits).ok_or_else(|| self.form("a whole number, 1 or more: `{} = 5`"))
     }
@@ -148,22 +136,12 @@ impl Entry {
 
     /// Returns the option's value as the path of a function.
     pub(crate) fn function(&self) -> Result<ExprPath> {
-        match &self.value {
-            Value::Assigned(value) => {
-                syn::parse2(value.clone()).map_err(|_| self.form("a function: `{} = Former::into`"))
-            }
-            Value::None | Value::List(_) => Err(self.form("a function: `{} = Former::into`")),
-        }
+        syn::parse2(self.assigned()).map_err(|_| self.form("a function: `{} = Former::into`"))
     }
 
     /// Returns the option's value as a type.
     pub(crate) fn kind(&self) -> Result<Type> {
-        match &self.value {
-            Value::Assigned(value) => {
-                syn::parse2(value.clone()).map_err(|_| self.form("a type: `{} = String`"))
-            }
-            Value::None | Value::List(_) => Err(self.form("a type: `{} = String`")),
-        }
+        syn::parse2(self.assigned()).map_err(|_| self.form("a type: `{} = String`"))
     }
 
     /// Returns whether the option has a list in parentheses.
@@ -173,11 +151,7 @@ impl Entry {
 
     /// Returns the option's value as the text of a string, a whole number, `true` or `false`.
     pub(crate) fn literal(&self) -> Result<String> {
-        let literal = match &self.value {
-            Value::Assigned(value) => syn::parse2::<Lit>(value.clone()).ok(),
-            Value::None | Value::List(_) => None,
-        };
-        match literal {
+        match syn::parse2::<Lit>(self.assigned()).ok() {
             Some(Lit::Str(text)) => Ok(text.value()),
             Some(Lit::Int(number)) if number.suffix().is_empty() => {
                 Ok(number.base10_digits().to_owned())
@@ -199,6 +173,12 @@ impl Entry {
         list.ok_or_else(|| self.form("words in parentheses: `{}(..)`"))
     }
 
+    /// Returns the options in this option's parentheses. Reports an error if it has none.
+    pub(crate) fn nested(&self, errors: &mut Errors) -> Vec<Self> {
+        let list = errors.take(self.list()).unwrap_or_default();
+        Self::parse_all(list, errors)
+    }
+
     /// Checks that the option has no value.
     pub(crate) fn flag(&self) -> Result<()> {
         match &self.value {
@@ -210,10 +190,7 @@ impl Entry {
     /// Returns the option's value as a reason: a string that is not empty.
     pub(crate) fn reason(&self) -> Result<LitStr> {
         let key = &self.key;
-        let reason = match &self.value {
-            Value::Assigned(value) => syn::parse2::<LitStr>(value.clone()).ok(),
-            Value::None | Value::List(_) => None,
-        };
+        let reason = syn::parse2::<LitStr>(self.assigned()).ok();
         reason.filter(|reason| !reason.value().trim().is_empty()).ok_or_else(|| {
             let problem = format_args!("`{key}` needs a reason, for later readers of the code");
             let help = format_args!("write `{key} = \"why replicas cannot differ here\"`");
@@ -236,6 +213,14 @@ impl Entry {
     /// Returns an error about an option that has been given before.
     pub(crate) fn twice(&self) -> Error {
         Error::new_spanned(&self.key, format_args!("option `{}` is given twice", self.key))
+    }
+
+    /// Returns the tokens after `=`. Without that sign there are none, which is no valid value.
+    fn assigned(&self) -> TokenStream {
+        match &self.value {
+            Value::Assigned(value) => value.clone(),
+            Value::None | Value::List(_) => TokenStream::new(),
+        }
     }
 
     fn form(&self, form: &str) -> Error {

@@ -98,8 +98,7 @@ fn name(entry: &Entry) -> syn::Result<LitStr> {
 
 /// Reads the settings. Whether they exist is checked at run time, when a group is hosted.
 fn settings(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
-    let Some(list) = errors.take(entry.list()) else { return Vec::new() };
-    let entries = Entry::parse_all(list, errors);
+    let entries = entry.nested(errors);
     let setting = |entry: &Entry| Ok((entry.key.unraw().to_string(), entry.literal()?));
     entries.iter().filter_map(|entry| errors.take(setting(entry))).collect()
 }
@@ -108,9 +107,8 @@ fn settings(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
 /// settings whose names start with `snapshot.`.
 fn snapshot(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
     const KNOWN: [&str; 3] = ["every", "bytes", "keep"];
-    let Some(list) = errors.take(entry.list()) else { return Vec::new() };
     let mut settings = Vec::new();
-    for entry in Entry::parse_all(list, errors) {
+    for entry in entry.nested(errors) {
         let key = entry.key.unraw().to_string();
         let value = match &*key {
             "every" | "keep" => entry.number().map(|number| number.base10_digits().to_owned()),

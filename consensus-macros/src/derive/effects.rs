@@ -45,8 +45,7 @@ impl Effects {
 }
 
 fn limit(entry: &Entry, items: &str, mut limit: Limit, errors: &mut Errors) -> Limit {
-    let list = errors.take(entry.list()).unwrap_or_default();
-    for entry in Entry::parse_all(list, errors) {
+    for entry in entry.nested(errors) {
         let read = if entry.key == items {
             entry.number().and_then(|number| number.base10_parse()).map(|count| limit.0 = count)
         } else if entry.key == "bytes" {

@@ -207,17 +207,14 @@ fn milliseconds(entry: &Entry, errors: &mut Errors) -> Option<u64> {
 
 /// Reads the names of `after(reserve, charge)`.
 fn after(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
-    let list = errors.take(entry.list()).into_iter();
-    let words: Vec<Entry> = list.flat_map(|list| Entry::parse_all(list, errors)).collect();
-    let words = words.into_iter();
+    let words = entry.nested(errors).into_iter();
     words.filter_map(|word| errors.take(word.flag()).map(|()| word.key)).collect()
 }
 
 /// Reads `retry(max = 5, backoff = "100ms..10s")`.
 fn retry(entry: &Entry, errors: &mut Errors) -> Retry {
     let mut retry = Retry::default();
-    let Some(list) = errors.take(entry.list()) else { return retry };
-    for entry in Entry::parse_all(list, errors) {
+    for entry in entry.nested(errors) {
         match &*entry.key.to_string() {
             "max" => retry.max = number(&entry, errors),
             "backoff" => retry.backoff_ms = backoff(&entry, errors),

@@ -85,16 +85,9 @@ impl Options {
     }
 }
 
-/// Returns the words of a list such as `faults(crash, drop)`. A word may still have a value, which
-/// the caller must refuse.
-pub(super) fn words(entry: &Entry, errors: &mut Errors) -> Vec<Entry> {
-    let words = errors.take(entry.list()).into_iter();
-    words.flat_map(|list| Entry::parse_all(list, errors)).collect()
-}
-
 pub(super) fn protocols(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
     let mut named = Vec::new();
-    for word in words(entry, errors) {
+    for word in entry.nested(errors) {
         if protocols::check(&word.key, errors) && errors.take(word.flag()).is_some() {
             named.push(word.key);
         }
@@ -104,7 +97,7 @@ pub(super) fn protocols(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
 
 fn faults(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
     let mut faults = Vec::new();
-    for word in words(entry, errors) {
+    for word in entry.nested(errors) {
         let name = word.key.to_string();
         if !FAULTS.contains(&&*name) {
             errors.at(&word.key, options::unknown("fault", &word.key, &FAULTS));
@@ -120,7 +113,7 @@ fn faults(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
 
 fn profile(entry: &Entry, errors: &mut Errors) -> Option<Ident> {
     let before = errors.count();
-    let mut words = words(entry, errors).into_iter();
+    let mut words = entry.nested(errors).into_iter();
     let word = words.next()?;
     let more = words.next();
     if !PROFILES.iter().any(|known| word.key == known) {

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{ExprPath, FnArg, Ident, ItemFn, Type, ext::IdentExt, spanned::Spanned};
 
-use super::attr::{protocols, words};
+use super::attr::protocols;
 use crate::{
     crate_path,
     error::Errors,
@@ -184,7 +184,7 @@ fn start_function(entry: &Entry) -> syn::Result<ExprPath> {
 /// Turns the words of a list such as `faults(crash, lost_reply)` into the names of variants.
 fn variants(entry: &Entry, what: &str, known: &[&str], errors: &mut Errors) -> Vec<Ident> {
     let mut variants = Vec::new();
-    for word in words(entry, errors) {
+    for word in entry.nested(errors) {
         let name = word.key.to_string();
         if !known.contains(&&*name) {
             errors.at(&word.key, options::unknown(what, &word.key, known));
