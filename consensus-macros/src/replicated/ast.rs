@@ -2,9 +2,9 @@
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
-use syn::{Attribute, Expr, ExprLit, Generics, Ident, ImplItemFn, Lit, LitInt, Meta, Type};
+use syn::{Attribute, Expr, ExprLit, Generics, Ident, ImplItemFn, Lit, Meta, Type};
 
-use super::{index::Index, read::Level};
+use super::{attr::Mark, index::Index};
 
 /// A checked block.
 pub(crate) struct Block<'a> {
@@ -64,22 +64,8 @@ pub(crate) struct Operation<'a> {
     pub(crate) takes_cx: bool,
     /// The type of the reply, with `Self` replaced.
     pub(crate) reply: TokenStream,
-    /// The read level of a query, if it is given.
-    pub(crate) read: Option<Level>,
-    /// The version of the state that adds the command, if it is given.
-    pub(crate) since: Option<LitInt>,
-    /// Whether `trust` switches off the search for nondeterminism.
-    pub(crate) trusted: bool,
-    /// Whether the command can be part of a transaction.
-    pub(crate) transactional: bool,
-    /// Whether only timers and messages may call the command.
-    pub(crate) internal: bool,
-    /// Whether only the program itself may call the method.
-    pub(crate) program_only: bool,
-    /// Whether the command has changed nothing when it returns an error.
-    pub(crate) checks_first: bool,
-    /// If the command is marked `atomic`: the version of the state from which that applies.
-    pub(crate) atomic_since: Option<LitInt>,
+    /// Its attribute, with the options.
+    pub(crate) mark: Mark<'a>,
 }
 
 impl Operation<'_> {
@@ -102,6 +88,13 @@ impl Operation<'_> {
     /// Returns the method's `#[cfg]` attributes.
     pub(crate) fn cfgs(&self) -> Vec<&Attribute> {
         cfgs(self.function)
+    }
+
+    /// Returns the `#[cfg]` attributes and the name on the wire, for a list or a `match`.
+    pub(crate) fn conditional_name(&self) -> TokenStream {
+        let cfgs = self.cfgs();
+        let name = &self.name;
+        quote::quote!(#(#cfgs)* #name)
     }
 
     /// Returns the text of the method's doc comment.

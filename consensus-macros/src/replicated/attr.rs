@@ -59,6 +59,7 @@ impl Options {
 }
 
 /// `#[command]` or `#[query]` on a method.
+#[derive(Clone)]
 pub(crate) struct Mark<'a> {
     /// Whether it is a command or a query.
     pub(crate) kind: Kind,

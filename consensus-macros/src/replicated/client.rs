@@ -17,7 +17,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let methods = block
         .operations
         .iter()
-        .filter(|operation| !operation.internal)
+        .filter(|operation| !operation.mark.internal)
         .map(|operation| method(operation, context));
     let stubs = block.broken.iter().filter_map(|function| stub(function, context));
     let doc = format!(
@@ -147,7 +147,7 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
         None => quote!(#message { #(#names),* }),
     };
     let (send, call) = match kind {
-        Kind::Command if operation.transactional => {
+        Kind::Command if operation.mark.transactional => {
             let marker = transactions::marker(operation);
             (quote!(transactional), quote!(#private::Call<#reply, #private::#marker>))
         }

@@ -88,7 +88,7 @@ impl<'a> Context<'a> {
 
     /// Returns the call of an operation's method with the fields of `message`.
     pub(crate) fn call(&self, operation: &Operation<'_>) -> TokenStream {
-        let Some(since) = &operation.atomic_since else {
+        let Some(since) = &operation.mark.atomic_since else {
             return self.call_on(&quote!(self), operation);
         };
         let private = &self.private;

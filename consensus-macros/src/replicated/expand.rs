@@ -67,7 +67,7 @@ fn warnings(operation: &Operation<'_>, item: &ItemImpl) -> Option<TokenStream> {
     let kinds = operation.arguments.iter().map(|argument| argument.written);
     let around = [&item.attrs[..], &operation.function.attrs];
     let warnings = || warning::unstorable_warnings(kinds, &operation.cfgs(), &around);
-    (!operation.trusted).then(warnings)
+    (!operation.mark.trusted).then(warnings)
 }
 
 /// Returns a constant whose name explains the error if a second block of the same type defines it

@@ -1,10 +1,8 @@
 //! The output for items that cannot be parsed or used, so that they cause no further errors.
 
 use proc_macro2::TokenStream;
-use quote::{ToTokens, quote};
-use syn::{Error, Item, ItemImpl};
-
-use super::attr;
+use quote::quote;
+use syn::{Error, Item};
 
 /// Returns `tokens` unchanged, followed by the error that they are not an impl block.
 pub(crate) fn no_block(tokens: TokenStream, error: Error) -> TokenStream {
@@ -22,9 +20,4 @@ pub(crate) fn no_block(tokens: TokenStream, error: Error) -> TokenStream {
     };
     let error = error.into_compile_error();
     quote!(#tokens #error)
-}
-
-/// Returns only the block, without the attributes of this macro.
-pub(crate) fn block(item: &ItemImpl) -> TokenStream {
-    attr::stripped(item).into_token_stream()
 }

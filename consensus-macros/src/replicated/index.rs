@@ -224,7 +224,7 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
         let value_type = tokens::text(index.value);
         let body = state::digest(&tokens::text(&index.function.block));
         let is_hidden_query = |query: &ast::Operation<'_>| {
-            query.program_only && *query.method() == index.function.sig.ident
+            query.mark.program_only && *query.method() == index.function.sig.ident
         };
         let is_program_only = index.is_program_only || block.operations.iter().any(is_hidden_query);
         let parts = match peel(index.value) {

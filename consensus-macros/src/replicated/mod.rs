@@ -1,7 +1,7 @@
 //! `#[replicated]` on an impl block.
 
 use proc_macro2::TokenStream;
-use quote::quote;
+use quote::{ToTokens, quote};
 use syn::{ItemImpl, parse_quote};
 
 use crate::error::Errors;
@@ -41,7 +41,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
             let context = context::Context::new(&block, &options);
             expand::expand(&stripped, &options.visibility, &context)
         }
-        None => fallback::block(&item),
+        None => attr::stripped(&item).into_token_stream(),
     };
     let errors = errors.into_tokens();
     quote!(#code #errors)

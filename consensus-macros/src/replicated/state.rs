@@ -6,6 +6,7 @@ use syn::{Ident, LitInt, ext::IdentExt};
 
 use super::{
     ast::{Kind, Operation},
+    attr::Mark,
     context::{Context, located, role},
     index, interface, transactions,
 };
@@ -71,12 +72,8 @@ pub(super) fn declared(context: &Context<'_>) -> TokenStream {
 /// Returns the constants that say what only the program itself may call.
 fn program_only(context: &Context<'_>) -> TokenStream {
     let is_whole_type = context.program_only;
-    let marked = context.block.operations.iter().filter(|operation| operation.program_only);
-    let names = marked.map(|operation| {
-        let cfgs = operation.cfgs();
-        let name = &operation.name;
-        quote!(#(#cfgs)* #name)
-    });
+    let marked = context.block.operations.iter().filter(|operation| operation.mark.program_only);
+    let names = marked.map(Operation::conditional_name);
     quote! {
         const IS_PROGRAM_ONLY: bool = #is_whole_type;
         const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] = &[#(#names),*];
@@ -102,7 +99,8 @@ fn digest_method(context: &Context<'_>) -> TokenStream {
 fn replies_method(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let (_, types, _) = context.generics.split_for_impl();
-    let described = context.block.operations.iter().filter(|operation| !operation.program_only);
+    let described =
+        context.block.operations.iter().filter(|operation| !operation.mark.program_only);
     let replies = described.clone().map(|operation| {
         let cfgs = operation.cfgs();
         let Operation { name, message, kind, .. } = operation;
@@ -158,8 +156,12 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let atomic = atomic_commands(context);
     let transactions = transactions::methods(context);
     let indexes = index::state_machine_items(context);
-    let batches = batches(context, &command);
-    let checks_first = checks_first(context, &command);
+    // Commands without a plain `Cx` may share an entry.
+    let batches = predicate(context, quote!(may_batch), |operation| {
+        !operation.takes_cx || operation.has_effects()
+    });
+    let checks_first =
+        predicate(context, quote!(checks_first), |operation| operation.mark.checks_first);
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
         impl #generics #private::StateMachine for #state #clause {
@@ -226,15 +228,12 @@ fn effects(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let declared = declared(context);
     let names = |is_wanted: fn(&&Operation<'_>) -> bool| {
-        let names = context.block.of(Kind::Command).filter(is_wanted).map(|operation| {
-            let cfgs = operation.cfgs();
-            let name = &operation.name;
-            quote!(#(#cfgs)* #name)
-        });
+        let names =
+            context.block.of(Kind::Command).filter(is_wanted).map(Operation::conditional_name);
         quote!(&[#(#names),*])
     };
     let commands = names(|operation| operation.has_effects());
-    let internal = names(|operation| operation.internal);
+    let internal = names(|operation| operation.mark.internal);
     quote! {
         #private::effects::Options { commands: #commands, internal: #internal, ..#declared::EFFECTS }
     }
@@ -242,11 +241,9 @@ fn effects(context: &Context<'_>) -> TokenStream {
 
 /// Returns the constant that lists the atomic commands, if there are any.
 fn atomic_commands(context: &Context<'_>) -> Option<TokenStream> {
-    let commands = Vec::from_iter(context.block.of(Kind::Command).filter_map(|operation| {
-        let Operation { name, atomic_since: Some(_), .. } = operation else { return None };
-        let cfgs = operation.cfgs();
-        Some(quote!(#(#cfgs)* #name))
-    }));
+    let commands = context.block.of(Kind::Command);
+    let atomic = commands.filter(|operation| operation.mark.atomic_since.is_some());
+    let commands = Vec::from_iter(atomic.map(Operation::conditional_name));
     (!commands.is_empty())
         .then(|| quote!(const ATOMIC_COMMANDS: &'static [&'static str] = &[#(#commands),*];))
 }
@@ -255,10 +252,9 @@ fn atomic_commands(context: &Context<'_>) -> Option<TokenStream> {
 fn levels(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let arms = context.block.of(Kind::Query).filter_map(|operation| {
-        let cfgs = operation.cfgs();
-        let name = &operation.name;
-        let level = operation.read?.expand(private);
-        Some(quote!(#(#cfgs)* #name => #level,))
+        let name = operation.conditional_name();
+        let level = operation.mark.read?.expand(private);
+        Some(quote!(#name => #level,))
     });
     quote! {
         match query {
@@ -271,16 +267,15 @@ fn levels(context: &Context<'_>) -> TokenStream {
 /// Returns the `match` from a command's name to the version that adds it.
 fn since(context: &Context<'_>) -> TokenStream {
     let arms = since_of(context).map(|(operation, since)| {
-        let cfgs = operation.cfgs();
-        let name = &operation.name;
-        quote!(#(#cfgs)* #name => #since,)
+        let name = operation.conditional_name();
+        quote!(#name => #since,)
     });
     quote!(match command { #(#arms)* _ => 1 })
 }
 
 fn since_of<'a>(context: &'a Context<'_>) -> impl Iterator<Item = (&'a Operation<'a>, &'a LitInt)> {
     let commands = context.block.of(Kind::Command);
-    commands.filter_map(|operation| Some((operation, operation.since.as_ref()?)))
+    commands.filter_map(|operation| Some((operation, operation.mark.since.as_ref()?)))
 }
 
 /// Returns code that does not compile if a command's `since` is later than the state's version.
@@ -292,10 +287,9 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
         return TokenStream::new();
     }
     let new = since_of(context).map(|(operation, since)| (operation, "new in", since));
-    let atomic = context
-        .block
-        .of(Kind::Command)
-        .filter_map(|operation| Some((operation, "atomic from", operation.atomic_since.as_ref()?)));
+    let atomic = context.block.of(Kind::Command).filter_map(|operation| {
+        Some((operation, "atomic from", operation.mark.atomic_since.as_ref()?))
+    });
     let checks = new.chain(atomic).map(|(operation, change, since)| {
         let cfgs = operation.cfgs();
         let name = &operation.name;
@@ -317,16 +311,16 @@ fn merge_checks(context: &Context<'_>) -> TokenStream {
     let is_generic = !context.generics.params.is_empty();
     let operations = if is_generic { &[] } else { context.block.operations.as_slice() };
     let checks = operations.iter().filter_map(|operation| {
-        let message = match operation {
-            Operation { transactional: true, .. } => {
+        let message = match operation.mark {
+            Mark { transactional: true, .. } => {
                 "an eventual group takes no part in transactions: remove `tx`, or use a protocol \
                  with a log"
             }
-            Operation { read: Some(_), .. } => {
+            Mark { read: Some(_), .. } => {
                 "an eventual group has no linearizable, lease or stale reads: remove `read`, and \
                  call `.read(Level::Quorum)` where one replica is not enough"
             }
-            _ if operation.has_effects() || operation.internal => {
+            _ if operation.has_effects() || operation.mark.internal => {
                 "an eventual group has no timers, events or messages: take a plain `Cx` without \
                  `internal`, or use a protocol with a log"
             }
@@ -396,52 +390,30 @@ pub(super) fn digest(text: &str) -> u64 {
 /// Returns the `match` from an operation's name to the arguments that may be missing.
 fn optional(context: &Context<'_>) -> TokenStream {
     let arms = context.block.operations.iter().filter_map(|operation| {
-        let cfgs = operation.cfgs();
-        let name = &operation.name;
+        let name = operation.conditional_name();
         let optional = operation.arguments.iter().filter(|argument| argument.default);
         let names: Vec<String> =
             optional.map(|argument| argument.ident.unraw().to_string()).collect();
-        (!names.is_empty()).then(|| quote!(#(#cfgs)* #name => &[#(#names),*],))
+        (!names.is_empty()).then(|| quote!(#name => &[#(#names),*],))
     });
     quote!(match operation { #(#arms)* _ => &[] })
 }
 
-/// Returns the method that lets commands without a plain `Cx` share an entry, if there are any.
-fn batches(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
-    let commands = context
-        .block
-        .of(Kind::Command)
-        .filter(|operation| !operation.takes_cx || operation.has_effects());
-    let arms = commands.map(|operation| {
-        let cfgs = operation.cfgs();
-        let message = &operation.message;
-        quote!(#(#cfgs)* #enumeration::#message(_) => true,)
-    });
-    let arms: Vec<TokenStream> = arms.collect();
-    if arms.is_empty() {
-        return None;
-    }
-    Some(quote! {
-        fn may_batch(message: &Self::Command) -> bool {
-            match *message {
-                #(#arms)*
-                _ => false,
-            }
-        }
-    })
-}
-
-/// Returns the method that names the commands whose errors need no undo, if there are any.
-fn checks_first(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
-    let commands = context.block.of(Kind::Command).filter(|operation| operation.checks_first);
-    let arms = Vec::from_iter(commands.map(|operation| {
+/// Returns a method that is true for the commands that are `selected`, if there are any.
+fn predicate(
+    context: &Context<'_>,
+    method: TokenStream,
+    selected: fn(&&Operation<'_>) -> bool,
+) -> Option<TokenStream> {
+    let enumeration = context.enumeration("Command");
+    let arms = Vec::from_iter(context.block.of(Kind::Command).filter(selected).map(|operation| {
         let cfgs = operation.cfgs();
         let message = &operation.message;
         quote!(#(#cfgs)* #enumeration::#message(_) => true,)
     }));
     (!arms.is_empty()).then(|| {
         quote! {
-            fn checks_first(message: &Self::Command) -> bool {
+            fn #method(message: &Self::Command) -> bool {
                 match *message {
                     #(#arms)*
                     _ => false,

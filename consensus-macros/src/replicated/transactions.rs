@@ -13,33 +13,26 @@ use super::{
 /// Returns the methods of `StateMachine` about transactions, if there is a `#[command(tx)]`.
 pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
     let private = &context.private;
-    let commands = context.block.of(Kind::Command).filter(|operation| operation.transactional);
-    let arms = commands.map(|operation| {
-        let cfgs = operation.cfgs();
-        let name = &operation.name;
-        (quote!(#(#cfgs)* #name => true,), refusal(operation, context))
-    });
+    let commands = context.block.of(Kind::Command).filter(|operation| operation.mark.transactional);
+    let arms =
+        commands.map(|operation| (operation.conditional_name(), refusal(operation, context)));
     let (names, refusals): (Vec<TokenStream>, Vec<TokenStream>) = arms.unzip();
     if names.is_empty() {
         return None;
     }
     let timed = context.block.of(Kind::Command).filter(|operation| may_read_time(operation));
-    let timed = timed.map(|operation| {
-        let cfgs = operation.cfgs();
-        let name = &operation.name;
-        quote!(#(#cfgs)* #name => true,)
-    });
+    let timed = timed.map(Operation::conditional_name);
     Some(quote! {
         fn is_transactional(command: &str) -> bool {
             match command {
-                #(#names)*
+                #(#names => true,)*
                 _ => false,
             }
         }
 
         fn reads_time(command: &str) -> bool {
             match command {
-                #(#timed)*
+                #(#timed => true,)*
                 _ => false,
             }
         }

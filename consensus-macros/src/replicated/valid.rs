@@ -157,14 +157,7 @@ fn operation<'a>(
         arguments,
         takes_cx,
         reply,
-        read: mark.read,
-        since: mark.since.clone(),
-        trusted: mark.trusted,
-        transactional: mark.transactional,
-        internal: mark.internal,
-        program_only: mark.program_only,
-        checks_first: mark.checks_first,
-        atomic_since: mark.atomic_since.clone(),
+        mark: mark.clone(),
     })
 }
 
