@@ -20,6 +20,11 @@ pub(crate) fn at(span: Span, tokens: &TokenStream) -> TokenStream {
     tokens.clone().into_iter().map(respan).collect()
 }
 
+/// Returns a span at the location of `span` whose names resolve like the macro's own.
+pub(crate) fn located(span: Span) -> Span {
+    Span::call_site().located_at(span)
+}
+
 /// Returns the span of the last token.
 pub(crate) fn end(tokens: impl ToTokens) -> Span {
     let last = tokens.into_token_stream().into_iter().last();

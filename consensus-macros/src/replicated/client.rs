@@ -6,10 +6,10 @@ use syn::{FnArg, ImplItemFn, ReturnType, Type};
 
 use super::{
     ast::{self, Kind, Operation},
-    context::{Context, located},
+    context::Context,
     state, transactions, valid,
 };
-use crate::tokens;
+use crate::tokens::{self, located};
 
 /// Returns the client.
 pub(crate) fn expand(context: &Context<'_>) -> TokenStream {

@@ -115,11 +115,6 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Returns a span at the location of `span` whose names resolve like the macro's own.
-pub(crate) fn located(span: Span) -> Span {
-    Span::call_site().located_at(span)
-}
-
 /// Returns the name of the trait of an operation's message. The name of the enum ends with it, too.
 pub(crate) fn role(kind: Kind) -> Ident {
     let role = match kind {

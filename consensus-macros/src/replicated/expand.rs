@@ -8,10 +8,10 @@ use syn::{Ident, ItemImpl, Visibility};
 use super::{
     ast::{Kind, Operation},
     client,
-    context::{Context, located, role},
+    context::{Context, role},
     index, messages, state,
 };
-use crate::warning;
+use crate::{tokens::located, warning};
 
 /// Returns the block and all code generated for it.
 pub(crate) fn expand(

@@ -9,10 +9,15 @@ use syn::{
 
 use super::{
     ast::{self, peel},
-    context::{Context, located},
+    context::Context,
     scan, state, types,
 };
-use crate::{crate_path, error::Errors, options::Entry, tokens};
+use crate::{
+    crate_path,
+    error::Errors,
+    options::Entry,
+    tokens::{self, located},
+};
 
 /// A method that returns one of these gives a state a value for each item.
 const COLLECTIONS: [&str; 4] = ["Vec", "VecDeque", "BTreeSet", "HashSet"];

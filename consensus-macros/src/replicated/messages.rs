@@ -6,8 +6,9 @@ use syn::{Ident, Path, Visibility};
 
 use super::{
     ast::{Kind, Operation},
-    context::{Context, located, role},
+    context::{Context, role},
 };
+use crate::tokens::located;
 
 /// Returns the message types and the enums.
 pub(crate) fn expand(context: &Context<'_>, visibility: &Visibility) -> TokenStream {

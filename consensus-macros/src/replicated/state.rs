@@ -7,10 +7,10 @@ use syn::{Ident, LitInt, ext::IdentExt};
 use super::{
     ast::{Kind, Operation},
     attr::Mark,
-    context::{Context, located, role},
+    context::{Context, role},
     index, interface, transactions,
 };
-use crate::tokens;
+use crate::tokens::{self, located};
 
 /// Returns the trait implementations of the state.
 pub(crate) fn expand(context: &Context<'_>) -> TokenStream {

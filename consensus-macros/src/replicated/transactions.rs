@@ -7,8 +7,9 @@ use syn::{FnArg, Pat, ReturnType, spanned::Spanned};
 
 use super::{
     ast::{self, Kind, Operation},
-    context::{Context, located},
+    context::Context,
 };
+use crate::tokens::located;
 
 /// Returns the methods of `StateMachine` about transactions, if there is a `#[command(tx)]`.
 pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {

@@ -119,43 +119,28 @@ impl Mark {
 
     fn read(&mut self, tokens: TokenStream, errors: &mut Errors) {
         for entry in Entry::parse_all(tokens, errors) {
-            let flag = match &*entry.key.to_string() {
+            match &*entry.key.to_string() {
                 "undo" => {
                     let undo = GivenClass::Undo(errors.take(entry.word()));
                     self.classes.push((entry.key.clone(), undo));
-                    continue;
                 }
-                "no_effect" => GivenClass::NoEffect,
-                "pivot" => GivenClass::Pivot,
-                "retriable" => GivenClass::Retriable,
-                "after" => {
-                    self.after = after(&entry, errors);
-                    continue;
-                }
-                "timeout" => {
-                    self.timeout_ms = milliseconds(&entry, errors).unwrap_or(TIMEOUT_MS);
-                    continue;
-                }
-                "concurrency" => {
-                    self.concurrency = number(&entry, errors);
-                    continue;
-                }
-                "retry" => {
-                    self.retry = retry(&entry, errors);
-                    continue;
-                }
-                "name" => {
-                    self.name = name(&entry, errors);
-                    continue;
-                }
-                _ => {
-                    errors.push(entry.unknown(&Self::KNOWN));
-                    continue;
-                }
-            };
-            errors.take(entry.flag());
-            self.classes.push((entry.key.clone(), flag));
+                "no_effect" => self.add_class(&entry, GivenClass::NoEffect, errors),
+                "pivot" => self.add_class(&entry, GivenClass::Pivot, errors),
+                "retriable" => self.add_class(&entry, GivenClass::Retriable, errors),
+                "after" => self.after = after(&entry, errors),
+                "timeout" => self.timeout_ms = milliseconds(&entry, errors).unwrap_or(TIMEOUT_MS),
+                "concurrency" => self.concurrency = number(&entry, errors),
+                "retry" => self.retry = retry(&entry, errors),
+                "name" => self.name = name(&entry, errors),
+                _ => errors.push(entry.unknown(&Self::KNOWN)),
+            }
         }
+    }
+
+    /// Adds a class whose option takes no value.
+    fn add_class(&mut self, entry: &Entry, class: GivenClass, errors: &mut Errors) {
+        errors.take(entry.flag());
+        self.classes.push((entry.key.clone(), class));
     }
 }
 

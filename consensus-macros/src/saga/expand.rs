@@ -7,9 +7,11 @@ use syn::{Type, ext::IdentExt, spanned::Spanned};
 use super::{
     ast::{self, Class, Input, Saga, Step},
     attr::Options,
-    shape::located,
 };
-use crate::{crate_path, names, tokens};
+use crate::{
+    crate_path, names,
+    tokens::{self, located},
+};
 
 /// Returns the implementation of `SagaDefinition`, and the test of the lock file if there is one.
 pub(crate) fn saga(saga: &Saga<'_>, options: &Options) -> TokenStream {

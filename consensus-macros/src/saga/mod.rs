@@ -40,13 +40,9 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Returns `tokens` unchanged, followed by the error that they are not an impl block.
 fn no_block(tokens: TokenStream, error: Error) -> TokenStream {
-    let message = match syn::parse2::<Item>(tokens.clone()) {
-        Ok(_) => "`#[saga]` goes on the impl block with the steps: `impl PlaceOrder { .. }`",
-        Err(_) => {
-            let error = error.into_compile_error();
-            return quote!(#tokens #error);
-        }
-    };
-    let error = Error::new(Span::call_site(), message).into_compile_error();
+    let message = "`#[saga]` goes on the impl block with the steps: `impl PlaceOrder { .. }`";
+    let is_item = syn::parse2::<Item>(tokens.clone()).is_ok();
+    let error = if is_item { Error::new(Span::call_site(), message) } else { error };
+    let error = error.into_compile_error();
     quote!(#tokens #error)
 }

@@ -1,6 +1,5 @@
 //! Checks of a method's signature: modifiers, receiver, parameters and return type.
 
-use proc_macro2::Span;
 use syn::{
     FnArg, GenericArgument, GenericParam, Ident, ImplItemFn, Pat, PatType, PathArguments, Receiver,
     ReceiverKind, Type, ext::IdentExt,
@@ -67,11 +66,13 @@ fn check_modifiers(function: &ImplItemFn, what: &str, errors: &mut Errors) {
     }
 }
 
-/// Reads the parameters of the step at index `at`.
+/// Reads the parameters of the step at index `at`, or of its compensation. For a compensation,
+/// `undone` is the name of that step.
 pub(crate) fn read_inputs<'a>(
     function: &'a ImplItemFn,
     marked: &[Marked<'_>],
     at: usize,
+    undone: Option<&str>,
     errors: &mut Errors,
 ) -> Vec<Input<'a>> {
     let mut inputs = Vec::new();
@@ -81,8 +82,13 @@ pub(crate) fn read_inputs<'a>(
             continue;
         }
         let Some(name) = name(parameter, errors) else { continue };
-        let Some(step) = order::find_earlier_step(marked, at, &name, errors) else { continue };
-        inputs.extend(output(parameter, step, errors));
+        if let Some(own) = undone
+            && name.unraw() == own
+        {
+            inputs.extend(own_output(parameter, at, own, errors));
+        } else if let Some(step) = order::find_earlier_step(marked, at, &name, errors) {
+            inputs.extend(output(parameter, step, errors));
+        }
     }
     inputs
 }
@@ -99,22 +105,8 @@ pub(crate) fn check_undo<'a>(
         let message = "a compensation must return its outcome";
         errors.at_with_help(&function.sig.ident, message, "write `-> Undo`");
     }
-    let mut inputs = Vec::new();
-    for parameter in typed(function) {
-        if is_context(&parameter.ty) {
-            inputs.extend(context(parameter, errors));
-            continue;
-        }
-        let Some(name) = name(parameter, errors) else { continue };
-        let own = marked.get(at).map(Marked::method).unwrap_or_default();
-        if name.unraw() != own {
-            let Some(step) = order::find_earlier_step(marked, at, &name, errors) else { continue };
-            inputs.extend(output(parameter, step, errors));
-            continue;
-        }
-        inputs.extend(own_output(parameter, at, &own, errors));
-    }
-    inputs
+    let undone = marked.get(at).map(Marked::method);
+    read_inputs(function, marked, at, undone.as_deref(), errors)
 }
 
 /// Returns the indices of the steps whose outputs are among `inputs`.
@@ -225,9 +217,4 @@ fn inner(ty: &Type) -> Option<&Type> {
         GenericArgument::Type(ty) => Some(ty),
         _ => None,
     }
-}
-
-/// Returns a span at the location of `span` whose names resolve like the macro's own.
-pub(crate) fn located(span: Span) -> Span {
-    Span::call_site().located_at(span)
 }

@@ -107,7 +107,7 @@ fn step<'a>(
     for name in &mark.after {
         after.extend(order::find_earlier_step(marked, at, name, errors));
     }
-    let inputs = shape::read_inputs(function, marked, at, errors);
+    let inputs = shape::read_inputs(function, marked, at, None, errors);
     after.extend(shape::steps_of_outputs(&inputs));
     after.sort_unstable();
     after.dedup();
