@@ -93,7 +93,7 @@ pub use recovery::{Cut, Recovered};
 
 use self::{
     batch::Link,
-    recovery::{State, Tail, TornBatch},
+    recovery::{Tail, TornBatch},
     retention::Retention,
     segment::Header,
     staging::{Planned, Staging},
@@ -158,7 +158,8 @@ pub struct Journal<D> {
     tail: Option<Tail>,
     next_segment: u64,
     link: Link,
-    /// A torn batch that must be cleared before the next one is written.
+    /// A torn batch that a full disk has kept from being cleared. That must happen before the next
+    /// batch is written.
     torn: Option<TornBatch>,
     stats: Stats,
     /// The disk error after which the journal refuses all further writes.
@@ -173,30 +174,8 @@ impl<D: Disk> Journal<D> {
     ///
     /// # Errors
     /// [`JournalError`], when `disk` fails, or holds anything that this journal did not write.
-    pub fn open(
-        mut disk: D,
-        id: JournalId,
-        config: Config,
-    ) -> Result<(Self, Recovered), JournalError> {
-        let (state, recovered) = recovery::recover(&mut disk, id)?;
-        let State { retention, tail, next_segment, link, torn } = state;
-        let staging = Staging::new(config.batch_bytes_max());
-        let stats = Stats::default();
-        let failure = None;
-        let journal = Self {
-            disk,
-            id,
-            config,
-            staging,
-            retention,
-            tail,
-            next_segment,
-            link,
-            torn,
-            stats,
-            failure,
-        };
-        Ok((journal, recovered))
+    pub fn open(disk: D, id: JournalId, config: Config) -> Result<(Self, Recovered), JournalError> {
+        recovery::recover(disk, id, config)
     }
 
     /// Stages a record, to become durable at the next [`commit`](Self::commit).

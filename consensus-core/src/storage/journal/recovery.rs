@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{
-    Disk, DiskError, JournalError, JournalId,
+    Config, Disk, DiskError, Journal, JournalError, JournalId, Stats,
     batch::{self, Found, Link},
     retention::Retention,
     segment::{self, Header},
+    staging::Staging,
     sum::Place,
 };
 use crate::contract::process::{GroupId, Token};
@@ -51,26 +52,14 @@ impl Tail {
     }
 }
 
-/// The state of a journal after recovery.
-#[derive(Debug)]
-pub(super) struct State {
-    pub(super) retention: Retention,
-    pub(super) tail: Option<Tail>,
-    /// The number of the next segment to be created.
-    pub(super) next_segment: u64,
-    /// The link of the next batch.
-    pub(super) link: Link,
-    /// A torn batch that a full disk has kept from being cleared.
-    pub(super) torn: Option<TornBatch>,
-}
-
 /// Verifies the whole journal on `disk`, removes a torn batch at its end, and returns the rest.
 pub(super) fn recover<D: Disk>(
-    disk: &mut D,
-    journal: JournalId,
-) -> Result<(State, Recovered), JournalError> {
-    let (numbers, leftovers) = list(disk)?;
-    let mut reader = Reader::new(journal);
+    mut disk: D,
+    id: JournalId,
+    config: Config,
+) -> Result<(Journal<D>, Recovered), JournalError> {
+    let (numbers, leftovers) = list(&mut disk)?;
+    let mut reader = Reader::new(id);
     for number in &numbers {
         let bytes = disk.read(&segment::name(*number))?;
         reader.read(*number, bytes, Some(number) == numbers.last())?;
@@ -83,10 +72,10 @@ pub(super) fn recover<D: Disk>(
     let mut cut = None;
     let mut torn = None;
     if let Some(last) = &reader.last {
-        rewrite_last_batch(disk, last)?;
+        rewrite_last_batch(&mut disk, last)?;
         if let Some(batch) = TornBatch::find(last) {
             cut = Some(batch.place.clone());
-            match batch.clear(disk) {
+            match batch.clear(&mut disk) {
                 // A file system that copies on write needs space even for this.
                 Err(DiskError::Full) => torn = Some(batch),
                 cleared => cleared?,
@@ -94,15 +83,20 @@ pub(super) fn recover<D: Disk>(
         }
     }
 
-    let next = numbers.last().map_or(1, |last| last.saturating_add(1));
-    let state = State {
+    let journal = Journal {
+        disk,
+        id,
+        staging: Staging::new(config.batch_bytes_max()),
+        config,
         retention: reader.retention,
         tail: reader.last.map(Segment::into_tail),
-        next_segment: next,
+        next_segment: numbers.last().map_or(1, |last| last.saturating_add(1)),
         link: reader.link,
         torn,
+        stats: Stats::default(),
+        failure: None,
     };
-    Ok((state, Recovered { records: reader.records, cut }))
+    Ok((journal, Recovered { records: reader.records, cut }))
 }
 
 /// Returns the numbers of the segments in order, and the files of segments that were never

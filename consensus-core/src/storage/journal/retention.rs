@@ -101,15 +101,9 @@ impl Retention {
         let is_released = |(group, end): &(GroupId, Token)| {
             self.groups.get(group).is_none_or(|progress| *end <= progress.released)
         };
-        let oldest = self.closed.front().filter(|oldest| oldest.ends.iter().all(is_released));
-        let number = oldest.map(|oldest| oldest.number);
-        match number {
-            Some(_) => {
-                self.closed.pop_front();
-            }
-            None => self.changed = false,
-        }
-        number
+        let oldest = self.closed.pop_front_if(|oldest| oldest.ends.iter().all(is_released));
+        self.changed = oldest.is_some();
+        oldest.map(|oldest| oldest.number)
     }
 
     /// Returns the oldest closed segment, and the groups that need it.
