@@ -77,8 +77,6 @@ pub struct Opened {
     /// The names of damaged manifests. Their snapshots are not used, and their files are left
     /// unchanged.
     pub damaged: Vec<String>,
-    /// The number of unfinished files that were removed.
-    pub unfinished: usize,
 }
 
 /// The progress of a snapshot that is being received from a peer.
@@ -123,12 +121,9 @@ impl<D: Disk> Store<D> {
                 .iter()
                 .any(|damaged| damaged.strip_suffix(MANIFEST) == file.strip_suffix(BODY))
         };
-        let leftovers: Vec<_> =
-            files.iter().filter(|file| !is_kept(file) && !of_damaged(file)).cloned().collect();
-        for file in &leftovers {
+        for file in files.iter().filter(|file| !is_kept(file) && !of_damaged(file)) {
             store.disk.remove(file)?;
         }
-        opened.unfinished = leftovers.len();
         Ok((store, opened))
     }
 
@@ -221,9 +216,7 @@ impl<D: Disk> Store<D> {
         else {
             return Ok(());
         };
-        if let Some(former) = self.receiving.take() {
-            self.disk.remove(&receiving_name(former.id))?;
-        }
+        self.give_up_receiving()?;
         self.disk.create(&receiving_name(id), 0)?;
         self.receiving = Some(Receiving { id, manifest, next: 0 });
         Ok(())
@@ -233,11 +226,8 @@ impl<D: Disk> Store<D> {
     fn finish(&mut self) -> Result<Received, SnapshotError> {
         let Some(receiving) = &self.receiving else { return Ok(Received { next: 0, whole: None }) };
         let next = receiving.next as u32 + 1;
-        let parts = receiving.manifest.parts();
-        if next < parts {
-            return Ok(Received { next, whole: None });
-        }
-        let Some(Receiving { id, manifest, .. }) = self.receiving.take() else {
+        let complete = self.receiving.take_if(|receiving| next >= receiving.manifest.parts());
+        let Some(Receiving { id, manifest, .. }) = complete else {
             return Ok(Received { next, whole: None });
         };
         publish(&mut self.disk, &receiving_name(id), &manifest)?;
