@@ -580,7 +580,7 @@ impl<'a> Replay<'a> {
     #[inline]
     fn check_queries(&mut self, index: Index) -> CheckResult<()> {
         for operation in self.queries.remove(&index).unwrap_or_default() {
-            let Some(asked) = self.operations.get(operation) else { continue };
+            let asked = self.operations.get(operation);
             let Body::Query(query) = &asked.body else { continue };
             let answer = match asked.ended() {
                 Some(Ended::Ok(answer)) => Ok(answer.clone()),

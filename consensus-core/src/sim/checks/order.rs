@@ -80,19 +80,17 @@ fn describe_disorder(
     other: usize,
     at: &[LogPosition],
 ) -> String {
-    let body = |operation| operations.get(operation).map(|asked| &asked.body);
+    let later = operations.get(other);
     let index = at.first().map_or(0, |(place, ..)| place / 2);
-    let lag = match operations.get(other).map(|asked| asked.level) {
-        Some(ReadLevel::Stale { max_lag }) => format!(" more than {max_lag:?}"),
-        Some(ReadLevel::Linearizable | ReadLevel::Lease | ReadLevel::After { .. }) | None => {
-            String::new()
-        }
+    let lag = match later.level {
+        ReadLevel::Stale { max_lag } => format!(" more than {max_lag:?}"),
+        ReadLevel::Linearizable | ReadLevel::Lease | ReadLevel::After { .. } => String::new(),
     };
-    match (body(operation), body(other)) {
-        (Some(Body::Command(_)), Some(Body::Query(_))) => format!(
+    match (&operations.get(operation).body, &later.body) {
+        (Body::Command(_), Body::Query(_)) => format!(
             "a query began{lag} after the command at {index} was acknowledged, but does not see it"
         ),
-        (Some(Body::Command(_) | Body::Query(_)) | None, _) => {
+        (Body::Command(_) | Body::Query(_), _) => {
             "an operation that ended before another began takes effect after it".to_owned()
         }
     }
@@ -132,7 +130,7 @@ pub(crate) fn check_tokens(
         else {
             continue;
         };
-        let Some(command) = operations.get(after) else { continue };
+        let command = operations.get(after);
         let Some(place) = find_execution(after, command, executed)? else { continue };
         if seen < place.index {
             let what = format!(

@@ -181,44 +181,9 @@ impl Operations {
         self.by_identity.get(identity).copied()
     }
 
-    /// Records that a command may be in a log, whatever a later attempt is answered.
-    pub(crate) fn set_may_be_in_log(&mut self, operation: usize) {
-        if let Some(asked) = self.list.get_mut(operation) {
-            asked.may_be_in_log = true;
-        }
-    }
-
-    /// Records the last index in the state that answered a query.
-    pub(crate) fn record_seen(&mut self, operation: usize, seen: Option<Index>) {
-        if let Some(asked) = self.list.get_mut(operation) {
-            asked.seen = seen;
-        }
-    }
-
-    /// Records the read level of a query, and the command whose token it uses.
-    pub(crate) fn set_read_level(
-        &mut self,
-        operation: usize,
-        level: ReadLevel,
-        after: Option<usize>,
-    ) {
-        if let Some(asked) = self.list.get_mut(operation) {
-            asked.level = level;
-            asked.after = after;
-        }
-    }
-
-    /// Records that an operation may read a stale state under a lease.
-    pub(crate) fn allow_stale_lease_read(&mut self, operation: usize) {
-        if let Some(asked) = self.list.get_mut(operation) {
-            asked.clocks_betray = true;
-        }
-    }
-
     /// Records the index in the token of a command.
     pub(crate) fn record_token(&mut self, operation: usize, index: Option<Index>) {
-        let is_command = |asked: &Asked| matches!(asked.body, Body::Command(_));
-        if let (Some(index), true) = (index, self.list.get(operation).is_some_and(is_command)) {
+        if let (Some(index), Body::Command(_)) = (index, &self.get(operation).body) {
             self.tokens.push((operation, index));
         }
     }
@@ -243,8 +208,12 @@ impl Operations {
         moments
     }
 
-    pub(crate) fn get(&self, operation: usize) -> Option<&Asked> {
-        self.list.get(operation)
+    pub(crate) fn get(&self, operation: usize) -> &Asked {
+        self.list.get(operation).expect("no operation is ever removed")
+    }
+
+    pub(crate) fn get_mut(&mut self, operation: usize) -> &mut Asked {
+        self.list.get_mut(operation).expect("no operation is ever removed")
     }
 
     pub(crate) fn all(&self) -> &[Asked] {

@@ -236,7 +236,7 @@ impl<P: Deciding> DecisionWorld<'_, P> {
         let text = super::checker::describe_operation(&body);
         let deadline = now + planned_call.time_limit;
         let operation = self.engine.operations.begin(now, body, None, deadline);
-        let process = self.engine.operations.get(operation).map_or(0, |asked| asked.process);
+        let process = self.engine.operations.get(operation).process;
         let number = operation as u64;
         self.engine.note(Some(node), [11, number, process], || What::Call {
             operation: number,

@@ -102,8 +102,8 @@ impl<P: LogProtocol> World<'_, P> {
     /// Tells whether a node's program has no method for a caller's command.
     pub(crate) fn lacks_command(&mut self, node: NodeId, operation: usize) -> bool {
         let program = self.host(node).settings.program;
-        let body = self.engine.operations.get(operation).map(|asked| &asked.body);
-        let Some(Body::Command(command)) = body else { return false };
+        let asked = self.engine.operations.get(operation);
+        let Body::Command(command) = &asked.body else { return false };
         let lacks = operation_name(command).is_some_and(|name| !program.knows(name));
         if lacks {
             self.engine.counts.count_incident(Incident::UnknownCommand);

@@ -9,7 +9,7 @@ use crate::{
     sim::{
         Failure,
         common::{
-            operations::{Ended, rejection},
+            operations::{Asked, Ended, rejection},
             trace::What,
         },
         node::host::Caller,
@@ -32,10 +32,10 @@ impl<P: LogProtocol> World<'_, P> {
         let (level, after) = self.level(planned.read_level);
         let operation =
             self.engine.operations.begin(self.engine.now, planned.body, planned.key, deadline);
-        self.engine.operations.set_read_level(operation, level, after);
-        if self.script.environment.leases.has_excess_drift() {
-            self.engine.operations.allow_stale_lease_read(operation);
-        }
+        let asked = self.engine.operations.get_mut(operation);
+        asked.level = level;
+        asked.after = after;
+        asked.clocks_betray = self.script.environment.leases.has_excess_drift();
         self.note_call(node, operation);
         self.send_operation(node, operation);
         Ok(())
@@ -63,16 +63,12 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Records a call in the trace.
     fn note_call(&mut self, node: NodeId, operation: usize) {
-        let process = self.engine.operations.get(operation).map_or(0, |asked| asked.process);
+        let Asked { process, body, level, .. } = self.engine.operations.get(operation).clone();
         let workload = self.workload;
-        let text =
-            self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.level));
         self.engine.note(Some(node), [12, operation as u64, process], || What::Call {
             operation: operation as u64,
             process,
-            text: text.map_or_else(String::new, |(body, level)| {
-                transactional::describe(workload, &body) + &describe_level(&body, level)
-            }),
+            text: transactional::describe(workload, &body) + &describe_level(&body, level),
         });
     }
 
@@ -81,7 +77,7 @@ impl<P: LogProtocol> World<'_, P> {
         if self.lacks_command(node, operation) {
             return self.end(operation, Err(CallError::Rejected(Rejection::Malformed)));
         }
-        let Some(asked) = self.engine.operations.get(operation) else { return };
+        let asked = self.engine.operations.get(operation);
         let now = self.engine.now;
         let mut time_limit = asked.deadline.since(now);
         let ask = match (&asked.body, &asked.key) {
@@ -111,10 +107,10 @@ impl<P: LogProtocol> World<'_, P> {
                 Outcome::NotApplied if matches!(error, CallError::Unanswered(_)) => {
                     Ended::Unanswered(rejection(&error))
                 }
-                Outcome::NotApplied => match self.engine.operations.get(operation) {
-                    Some(asked) if asked.may_be_in_log => Ended::Unknown(error.to_string()),
-                    Some(_) | None => Ended::NotApplied(error.to_string()),
-                },
+                Outcome::NotApplied if self.engine.operations.get(operation).may_be_in_log => {
+                    Ended::Unknown(error.to_string())
+                }
+                Outcome::NotApplied => Ended::NotApplied(error.to_string()),
                 Outcome::Unknown => return self.on_unknown_outcome(operation, error.to_string()),
             },
         };
@@ -123,36 +119,32 @@ impl<P: LogProtocol> World<'_, P> {
 
     fn finish(&mut self, operation: usize, ended: Ended) {
         let workload = self.workload;
-        let body = self.engine.operations.get(operation).map(|asked| asked.body.clone());
+        let asked = self.engine.operations.get(operation);
+        let body = asked.body.clone();
+        let deadline = asked.deadline;
         let (code, digest) = match &ended {
             Ended::Ok(reply) => (0, twox_hash::XxHash3_64::oneshot(reply)),
             Ended::Applied(_) | Ended::Undone | Ended::Unanswered(_) => (1, 0),
             Ended::NotApplied(_) => (2, 0),
             Ended::Unknown(_) => (3, 0),
         };
-        let described = ended.clone();
         self.engine.note(None, [13, operation as u64, code ^ digest], || What::Return {
             operation: operation as u64,
-            text: match (described, body) {
-                (Ended::Ok(reply), Some(body)) => {
-                    transactional::describe_reply(workload, &body, &reply)
-                }
-                (Ended::Ok(_), None) => String::new(),
-                (Ended::Applied(why), _) => format!("applied, no reply: {why}"),
-                (Ended::Undone, _) => "panicked and undone".to_owned(),
-                (Ended::Unanswered(why), _) => format!("no answer: {why}"),
-                (Ended::NotApplied(why), _) => format!("not applied: {why}"),
-                (Ended::Unknown(why), _) => format!("unknown: {why}"),
+            text: match &ended {
+                Ended::Ok(reply) => transactional::describe_reply(workload, &body, reply),
+                Ended::Applied(why) => format!("applied, no reply: {why}"),
+                Ended::Undone => "panicked and undone".to_owned(),
+                Ended::Unanswered(why) => format!("no answer: {why}"),
+                Ended::NotApplied(why) => format!("not applied: {why}"),
+                Ended::Unknown(why) => format!("unknown: {why}"),
             },
         });
         let probed = self.engine.operations.take_probe(operation);
         let was_answered = !matches!(ended, Ended::NotApplied(_) | Ended::Unknown(_));
-        let asked =
-            self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.deadline));
         self.engine.operations.end(operation, self.engine.now, ended);
         // The node's session may have expired, or too many calls may be waiting. A later attempt
         // succeeds.
-        if let (Some(node), Some((body, deadline)), false) = (probed, asked, was_answered) {
+        if let (Some(node), false) = (probed, was_answered) {
             self.engine.operations.add_probe_retry(node);
             let pause = self.script.environment.election_timeout / 4;
             self.engine.schedule_in(pause, Event::Probe(node, body, deadline));
@@ -166,8 +158,8 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     fn on_unknown_outcome(&mut self, operation: usize, why: String) {
-        self.engine.operations.set_may_be_in_log(operation);
-        let Some(asked) = self.engine.operations.get(operation) else { return };
+        let asked = self.engine.operations.get_mut(operation);
+        asked.may_be_in_log = true;
         let again = asked.deadline > self.engine.now && asked.returned.is_none();
         let keyed = asked.key.is_some();
         let is_query = matches!(asked.body, Body::Query(_));

@@ -220,7 +220,7 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Describes an operation and its answer, for people.
     pub(crate) fn describe_operation(&self, operation: usize) -> String {
-        let Some(asked) = self.engine.operations.get(operation) else { return String::new() };
+        let asked = self.engine.operations.get(operation);
         let call = transactional::describe(self.workload, &asked.body)
             + &describe_level(&asked.body, asked.level);
         let (end, text) = match &asked.returned {

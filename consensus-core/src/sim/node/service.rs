@@ -320,12 +320,12 @@ impl<P: LogProtocol> World<'_, P> {
     ) -> Result<(), Failure> {
         match effect {
             Effect::Finish { caller, result, .. } => {
-                let asked = if let Caller::Operation(operation) = caller {
-                    self.engine.operations.get(operation)
-                } else {
-                    None
+                let key = match caller {
+                    Caller::Operation(operation) => {
+                        key_hash(self.engine.operations.get(operation).body.bytes())
+                    }
+                    Caller::Operator(_) | Caller::Delivery(_) => None,
                 };
-                let key = asked.and_then(|asked| key_hash(asked.body.bytes()));
                 let seen = seen.or_else(|| Some(self.seen_in_log(node, key)));
                 self.on_finish(node, caller, result, seen)
             }
@@ -411,7 +411,7 @@ impl<P: LogProtocol> World<'_, P> {
             Caller::Operation(operation) => {
                 self.host(node).calls.remove(&operation);
                 if matches!(result, Ok(_) | Err(CallError::Unanswered(_))) {
-                    self.engine.operations.record_seen(operation, seen);
+                    self.engine.operations.get_mut(operation).seen = seen;
                 }
                 self.end(operation, result);
             }
@@ -511,8 +511,7 @@ impl<P: LogProtocol> World<'_, P> {
         let (Some(identity), Some(host)) = (identity, self.hosts.get(&node)) else { return };
         for (place, caller) in host.server.callers(call).enumerate() {
             if let Caller::Operation(operation) = caller {
-                let key =
-                    self.engine.operations.get(*operation).and_then(|asked| asked.key.clone());
+                let key = self.engine.operations.get(*operation).key.clone();
                 self.engine
                     .operations
                     .identify(*operation, key.map_or_else(|| identity.at(place), Identity::Key));
