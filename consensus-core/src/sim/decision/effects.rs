@@ -158,9 +158,6 @@ impl<P: Deciding> DecisionWorld<'_, P> {
         let now = self.engine.now;
         let timeout = self.script.environment.election_timeout;
         let host = self.host(node);
-        if !host.machine.is_running(generation) {
-            return Ok(());
-        }
         // Some syncs cover only the older part of the records.
         let waiting = host.role(seat).waiting();
         let part = if host.machine.random.below(4) == 0 {
@@ -194,12 +191,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
         &mut self,
         node: NodeId,
         seat: RoleId,
-        generation: u64,
         upto: Token,
     ) -> Result<(), Failure> {
-        if !self.host(node).machine.is_running(generation) {
-            return Ok(());
-        }
         let role = self.host(node).role(seat);
         role.notified = role.notified.max(upto);
         let verdict = self.judge.durable(node, seat, upto);

@@ -262,9 +262,6 @@ impl<'a, P: Deciding> DecisionWorld<'a, P> {
     }
 
     fn on_tick(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
-        if !self.host(node).machine.is_running(generation) {
-            return Ok(());
-        }
         let period = self.script.retry / 3;
         self.engine.schedule_in(period, Event::Tick(node, generation));
         for seat in P::SEATS.iter().copied() {
@@ -396,31 +393,25 @@ impl<P: Deciding> Group for DecisionWorld<'_, P> {
 
     fn handle(&mut self, event: Event) -> Result<(), Failure> {
         match event {
-            Event::Tick(node, generation) => self.on_tick(node, generation),
+            Event::Tick(node, generation)
+            | Event::Commit(node, _, generation)
+            | Event::Persisted(node, _, generation, _)
+                if !self.host(node).machine.is_running(generation) => {}
+            Event::Tick(node, generation) => self.on_tick(node, generation)?,
             Event::Message { from, to, generation, number, bytes } => {
-                self.on_message(from, to, generation, number, bytes)
+                self.on_message(from, to, generation, number, bytes)?;
             }
-            Event::Commit(node, seat, generation) => self.on_commit(node, seat, generation),
-            Event::Persisted(node, seat, generation, upto) => {
-                self.on_persisted(node, seat, generation, upto)
-            }
-            Event::Call(number) => self.on_call(number),
-            Event::Deadline(operation) => {
-                self.on_deadline(operation);
-                Ok(())
-            }
-            Event::FaultBegins(number) => self.on_fault_begins(number),
-            Event::FaultEnds(number) => {
-                self.engine.mend_cut(number);
-                Ok(())
-            }
-            Event::Restart(node, generation) => self.on_restart(node, generation),
-            Event::Resume(node, generation) => {
-                self.on_resume(node, generation);
-                Ok(())
-            }
-            Event::Mend => self.on_mend(),
+            Event::Commit(node, seat, generation) => self.on_commit(node, seat, generation)?,
+            Event::Persisted(node, seat, _, upto) => self.on_persisted(node, seat, upto)?,
+            Event::Call(number) => self.on_call(number)?,
+            Event::Deadline(operation) => self.on_deadline(operation),
+            Event::FaultBegins(number) => self.on_fault_begins(number)?,
+            Event::FaultEnds(number) => self.engine.mend_cut(number),
+            Event::Restart(node, generation) => self.on_restart(node, generation)?,
+            Event::Resume(node, generation) => self.on_resume(node, generation),
+            Event::Mend => self.on_mend()?,
         }
+        Ok(())
     }
 }
 

@@ -329,10 +329,8 @@ impl<P: LogProtocol> World<'_, P> {
 
     // Ends.
 
-    pub(crate) fn on_fault_ends(&mut self, number: usize) -> Result<(), Failure> {
-        let Some(fault_event) = self.script.fault_events.get(number).copied() else {
-            return Ok(());
-        };
+    pub(crate) fn on_fault_ends(&mut self, number: usize) {
+        let Some(fault_event) = self.script.fault_events.get(number).copied() else { return };
         self.engine.mend_cut(number);
         if fault_event.fault == Fault::DiskFull {
             // The fault may have hit the leader of that time, and another node may lead by now. So
@@ -342,7 +340,6 @@ impl<P: LogProtocol> World<'_, P> {
                 host.snapshot_disk.disk().set_full(false);
             }
         }
-        Ok(())
     }
 
     /// Ends all faults: links and disks are repaired, and every node that can start is started.

@@ -68,12 +68,6 @@ impl<P: LogProtocol> World<'_, P> {
         }
     }
 
-    pub(crate) fn on_announce(&mut self, node: NodeId, to: NodeId, generation: u64) {
-        if self.host(node).machine.is_running(generation) {
-            self.announce_to(node, to);
-        }
-    }
-
     pub(crate) fn on_release(
         &mut self,
         from: NodeId,
@@ -220,30 +214,23 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Starts an incident.
     pub(crate) fn on_incident(&mut self, number: usize) -> Result<(), Failure> {
-        match self.script.planned_incidents.get(number).copied() {
-            Some(planned) if !self.engine.mended => match planned.incident {
-                Incident::ClockAhead => {
-                    self.set_ahead(planned);
-                    Ok(())
-                }
-                Incident::WritePause => {
-                    let timeout = self.script.environment.election_timeout;
-                    self.paused_until =
-                        self.engine.now + timeout * (1 + planned.pick % 8) as u32 / 4;
-                    self.engine.counts.count_incident(Incident::WritePause);
-                    Ok(())
-                }
-                Incident::OldDisk => self.copy_disk(number, planned),
-                Incident::Update
-                | Incident::Rollback
-                | Incident::LateRollback
-                | Incident::Raise
-                | Incident::UnknownCommand => self.change_release(planned),
-                // Lies are not planned: faulty replicas draw them.
-                _ => Ok(()),
-            },
-            Some(_) | None => Ok(()),
+        let planned = self.script.planned_incidents.get(number).copied();
+        let Some(planned) = planned.filter(|_| !self.engine.mended) else { return Ok(()) };
+        match planned.incident {
+            Incident::ClockAhead => self.set_ahead(planned),
+            Incident::WritePause => {
+                let timeout = self.script.environment.election_timeout;
+                self.paused_until = self.engine.now + timeout * (1 + planned.pick % 8) as u32 / 4;
+                self.engine.counts.count_incident(Incident::WritePause);
+            }
+            Incident::OldDisk => self.copy_disk(number, planned)?,
+            Incident::Update | Incident::Rollback | Incident::LateRollback => {
+                self.change_release(planned)?;
+            }
+            // The others are not planned. Faulty replicas draw their lies.
+            _ => {}
         }
+        Ok(())
     }
 
     /// Restarts a node with another release.

@@ -7,7 +7,6 @@ use crate::{
     contract::{error::Outcome, membership::voters::NodeId, read::ReadLevel},
     protocols::log_protocol::LogProtocol,
     sim::{
-        Failure,
         common::{
             operations::{Asked, Ended, rejection},
             trace::What,
@@ -19,14 +18,14 @@ use crate::{
 };
 
 impl<P: LogProtocol> World<'_, P> {
-    pub(crate) fn on_call(&mut self, call: usize) -> Result<(), Failure> {
-        let Some(planned) = self.script.calls.get(call).cloned() else { return Ok(()) };
+    pub(crate) fn on_call(&mut self, call: usize) {
+        let Some(planned) = self.script.calls.get(call).cloned() else { return };
         let nodes = self.responsive_nodes();
         let Some(node) = nodes.get(planned.pick as usize % nodes.len().max(1)).copied() else {
             // No node can be called.
             let pause = self.script.environment.election_timeout / 4;
             self.engine.schedule_in(pause, Event::Call(call));
-            return Ok(());
+            return;
         };
         let deadline = self.engine.now + planned.time_limit;
         let (level, after) = self.level(planned.read_level);
@@ -38,7 +37,6 @@ impl<P: LogProtocol> World<'_, P> {
         asked.clocks_betray = self.script.environment.leases.has_excess_drift();
         self.note_call(node, operation);
         self.send_operation(node, operation);
-        Ok(())
     }
 
     /// Returns the level at which a query reads, and the operation whose token it uses, if it uses

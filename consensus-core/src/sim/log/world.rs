@@ -390,64 +390,56 @@ impl<P: LogProtocol> Group for World<'_, P> {
 
     fn handle(&mut self, event: Event) -> Result<(), Failure> {
         match event {
-            Event::Tick(node, generation) => self.on_tick(node, generation),
+            Event::Tick(node, generation)
+            | Event::Commit(node, generation)
+            | Event::Persisted(node, generation, _)
+            | Event::Apply(node, generation)
+            | Event::SnapshotJob(node, generation)
+            | Event::StartCalls(node, generation)
+            | Event::Submit(node, generation)
+            | Event::Announce { node, generation, .. }
+            | Event::Delivered { node, generation, .. }
+                if !self.host(node).machine.is_running(generation) => {}
+            Event::Tick(node, generation) => self.on_tick(node, generation)?,
             Event::Message { from, to, number, report, bytes } => {
-                self.on_message(from, to, number, report, bytes)
+                self.on_message(from, to, number, report, bytes)?;
             }
             Event::Request { from, to, attempt, bytes } => {
-                self.on_request(from, to, attempt, bytes)
+                self.on_request(from, to, attempt, bytes)?;
             }
-            Event::Response { to, bytes, seen, .. } => self.on_response(to, bytes, seen),
-            Event::Commit(node, generation) => self.on_commit(node, generation),
-            Event::Persisted(node, generation, upto) => self.on_persisted(node, generation, upto),
-            Event::Apply(node, generation) => self.on_apply(node, generation),
-            Event::SnapshotJob(node, generation) => self.on_snapshot_job(node, generation),
+            Event::Response { to, bytes, seen, .. } => self.on_response(to, bytes, seen)?,
+            Event::Commit(node, _) => self.on_commit(node)?,
+            Event::Persisted(node, _, upto) => self.on_persisted(node, upto)?,
+            Event::Apply(node, _) => self.on_apply(node)?,
+            Event::SnapshotJob(node, generation) => self.on_snapshot_job(node, generation)?,
             Event::Call(call) => self.on_call(call),
-            Event::FaultBegins(fault_event) => self.on_fault_begins(fault_event),
+            Event::FaultBegins(fault_event) => self.on_fault_begins(fault_event)?,
             Event::FaultEnds(fault_event) => self.on_fault_ends(fault_event),
-            Event::Restart(node, generation) => self.on_restart(node, generation),
-            Event::Resume(node, generation) => {
-                self.on_resume(node, generation);
-                Ok(())
-            }
-            Event::Probe(node, body, deadline) => {
-                self.on_probe(node, body, deadline);
-                Ok(())
-            }
-            Event::CutOff(fault_event, node) => {
-                self.on_cut_off(fault_event, node);
-                Ok(())
-            }
-            Event::StartCalls(node, generation) => self.on_start_calls(node, generation),
-            Event::Submit(node, generation) => self.on_submit(node, generation),
+            Event::Restart(node, generation) => self.on_restart(node, generation)?,
+            Event::Resume(node, generation) => self.on_resume(node, generation),
+            Event::Probe(node, body, deadline) => self.on_probe(node, body, deadline),
+            Event::CutOff(fault_event, node) => self.on_cut_off(fault_event, node),
+            Event::StartCalls(node, _) => self.on_start_calls(node)?,
+            Event::Submit(node, _) => self.on_submit(node)?,
             Event::Digest { from, to, report } => {
-                self.serve(to, server::Input::PeerDigest(from, report))
+                self.serve(to, server::Input::PeerDigest(from, report))?;
             }
             Event::Heartbeat { from, to, generation } => {
-                self.note_contact(to, from, Some(generation))
+                self.note_contact(to, from, Some(generation))?;
             }
-            Event::RestartAgain(node, until) => self.on_restart_again(node, until),
-            Event::ConnectionLost { node, peer } => self.on_connection_lost(node, peer),
-            Event::SplitsMended => {
-                self.on_splits_mended();
-                Ok(())
-            }
+            Event::RestartAgain(node, until) => self.on_restart_again(node, until)?,
+            Event::ConnectionLost { node, peer } => self.on_connection_lost(node, peer)?,
+            Event::SplitsMended => self.on_splits_mended(),
             Event::Release { from, to, report_id, bytes } => {
-                self.on_release(from, to, report_id, bytes)
+                self.on_release(from, to, report_id, bytes)?;
             }
-            Event::Announce { node, to, generation } => {
-                self.on_announce(node, to, generation);
-                Ok(())
+            Event::Announce { node, to, .. } => self.announce_to(node, to),
+            Event::Incident(number) => self.on_incident(number)?,
+            Event::Delivered { node, id, upto, .. } => {
+                self.serve(node, server::Input::Delivered { id, upto })?;
             }
-            Event::Incident(number) => self.on_incident(number),
-            Event::Delivered { node, generation, id, upto } => {
-                if self.host(node).machine.is_running(generation) {
-                    self.serve(node, server::Input::Delivered { id, upto })
-                } else {
-                    Ok(())
-                }
-            }
-            Event::Mend => self.on_mend(),
+            Event::Mend => self.on_mend()?,
         }
+        Ok(())
     }
 }

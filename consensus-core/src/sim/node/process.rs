@@ -347,9 +347,6 @@ impl<P: LogProtocol> World<'_, P> {
         let period = (self.script.environment.heartbeat / 4).max(Duration::from_millis(5));
         let now = self.engine.now;
         let host = self.host(node);
-        if !host.machine.is_running(generation) {
-            return Ok(());
-        }
         let local = host.machine.clock.now(now);
         self.engine.schedule_in(period, Event::Tick(node, generation));
         self.update_presence(node)?;

@@ -225,10 +225,7 @@ impl<P: LogProtocol> World<'_, P> {
         self.engine.schedule_in(pause, event(node, generation));
     }
 
-    pub(crate) fn on_start_calls(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
-        if !self.host(node).machine.is_running(generation) {
-            return Ok(());
-        }
+    pub(crate) fn on_start_calls(&mut self, node: NodeId) -> Result<(), Failure> {
         for (number, call) in (1..).zip(mem::take(&mut self.host(node).new_calls)) {
             self.step_server(node, call, None)?;
             if number % BURST_MAX == 0 {
@@ -279,10 +276,7 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Passes on the protocol's outputs. Each step has one output and one entry at most, so that
     /// the checks see the state from which each answer comes.
-    pub(crate) fn on_apply(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
-        if !self.host(node).machine.is_running(generation) {
-            return Ok(());
-        }
+    pub(crate) fn on_apply(&mut self, node: NodeId) -> Result<(), Failure> {
         self.host(node).is_applying = false;
         let mut outputs = mem::take(&mut self.host(node).outputs).into_iter();
         while self.host(node).machine.is_up() {
@@ -298,10 +292,7 @@ impl<P: LogProtocol> World<'_, P> {
         Ok(())
     }
 
-    pub(crate) fn on_submit(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
-        if !self.host(node).machine.is_running(generation) {
-            return Ok(());
-        }
+    pub(crate) fn on_submit(&mut self, node: NodeId) -> Result<(), Failure> {
         for input in mem::take(&mut self.host(node).inputs) {
             let input = input.into_input(|_| unreachable!("a run has no remote clients"));
             self.step(node, input)?;

@@ -158,9 +158,6 @@ impl<P: LogProtocol> World<'_, P> {
     pub(crate) fn on_snapshot_job(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
         let (shortest, longest) = self.script.environment.sync;
         let host = self.host(node);
-        if !host.machine.is_running(generation) {
-            return Ok(());
-        }
         let Some(job) = host.snapshot_jobs.pop_front() else { return Ok(()) };
         if !host.snapshot_jobs.is_empty() {
             let pause = host.machine.random.between(shortest, longest);

@@ -39,12 +39,9 @@ impl<P: LogProtocol> World<'_, P> {
         self.engine.schedule_in(pause, Event::Commit(node, generation));
     }
 
-    pub(crate) fn on_commit(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
+    pub(crate) fn on_commit(&mut self, node: NodeId) -> Result<(), Failure> {
         let now = self.engine.now;
         let host = self.host(node);
-        if !host.machine.is_running(generation) {
-            return Ok(());
-        }
         host.is_committing = false;
         let planned_crash = host.machine.planned_crash;
         // A commit takes a write and a sync, and more changes if it begins a segment.
@@ -137,16 +134,8 @@ impl<P: LogProtocol> World<'_, P> {
         self.crash(node, if power { CrashKind::Power } else { CrashKind::Process })
     }
 
-    pub(crate) fn on_persisted(
-        &mut self,
-        node: NodeId,
-        generation: u64,
-        upto: Token,
-    ) -> Result<(), Failure> {
+    pub(crate) fn on_persisted(&mut self, node: NodeId, upto: Token) -> Result<(), Failure> {
         let host = self.host(node);
-        if !host.machine.is_running(generation) {
-            return Ok(());
-        }
         host.durable = host.durable.max(upto);
         let durable = host.durable;
         // Each message is checked against the records that were durable when its own record was.
