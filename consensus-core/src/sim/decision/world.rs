@@ -149,19 +149,12 @@ impl<'a, P: Deciding> DecisionWorld<'a, P> {
         for node in ids {
             decision.start(node)?;
         }
-        let since = |at: Time| began + at.since(Time::ZERO);
-        for number in 0..decision.script.fault_events.len() {
-            let at =
-                decision.script.fault_events.get(number).map(|fault_event| since(fault_event.at));
-            decision.engine.schedule(at.unwrap_or(began), Event::FaultBegins(number));
+        for (number, fault_event) in decision.script.fault_events.iter().enumerate() {
+            let at = began + fault_event.at.since(Time::ZERO);
+            decision.engine.schedule(at, Event::FaultBegins(number));
         }
-        for number in 0..decision.script.planned_calls.len() {
-            let at = decision
-                .script
-                .planned_calls
-                .get(number)
-                .map(|planned_call| began + planned_call.at);
-            decision.engine.schedule(at.unwrap_or(began), Event::Call(number));
+        for (number, planned_call) in decision.script.planned_calls.iter().enumerate() {
+            decision.engine.schedule(began + planned_call.at, Event::Call(number));
         }
         let end = began + decision.script.lasts;
         decision.engine.schedule(end, Event::Mend);
@@ -475,13 +468,7 @@ fn sizes(script: &[DecisionScript]) -> (usize, usize) {
 
 fn run<P: Deciding>(plan: &Plan, script: &[DecisionScript]) -> Report {
     let mut engine = Engine::new(plan);
-    let mut failure = None;
-    for script in script {
-        failure = run_one::<P>(plan, script, &mut engine).err();
-        if failure.is_some() {
-            break;
-        }
-    }
+    let failure = script.iter().find_map(|script| run_one::<P>(plan, script, &mut engine).err());
     engine.into_report(plan, failure, Reads::default())
 }
 

@@ -41,16 +41,14 @@ impl<const LAZY: bool> World<'_, LAZY> {
         let faults = self.faults;
         match self.random.below(16) {
             0..=2 if faults.has(Fault::Partition) => {
-                let ids = self.ids();
                 let sides = self.random.any();
                 let side = |node: NodeId| sides >> (node.number() % 64) & 1;
-                self.cut_links(Fault::Partition, ids, id, lasts, |a, b| side(a) != side(b));
+                self.cut_links(Fault::Partition, id, lasts, |a, b| side(a) != side(b));
             }
             3 if faults.has(Fault::OneWay) => {
-                let ids = self.ids();
                 let cuts_outgoing = self.random.below(2) == 0;
                 let is_cut = |from, to| id == if cuts_outgoing { from } else { to };
-                self.cut_links(Fault::OneWay, ids, id, lasts, is_cut);
+                self.cut_links(Fault::OneWay, id, lasts, is_cut);
             }
             4..=6 if faults.has(Fault::CrashBetween) => {
                 self.note_fault(Fault::CrashBetween, id, lasts);
@@ -94,12 +92,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
     fn cut_links(
         &mut self,
         fault: Fault,
-        ids: Vec<NodeId>,
         id: NodeId,
         lasts: Duration,
         is_cut: impl Fn(NodeId, NodeId) -> bool,
     ) {
         self.note_fault(fault, id, lasts);
+        let ids = self.ids();
         let all = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
         let links: Vec<_> = all.filter(|(from, to)| from != to && is_cut(*from, *to)).collect();
         for link in &links {
@@ -177,9 +175,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
         self.on_image = Some(id);
         self.on_disk_loss();
         if self.random.below(2) == 0 {
-            let ids = self.ids();
             let lasts = self.random.between(Duration::ZERO, Duration::from_secs(1));
-            self.cut_links(Fault::Partition, ids, id, lasts, |from, to| from == id || to == id);
+            self.cut_links(Fault::Partition, id, lasts, |from, to| from == id || to == id);
         }
         self.start(id)
     }
@@ -194,7 +191,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             .take(voters.len().saturating_sub(1) / 2)
             .collect();
         if self.faults.has(Fault::Partition) && self.random.below(3) > 0 {
-            self.cut_links(Fault::Partition, self.ids(), id, after, |a, b| {
+            self.cut_links(Fault::Partition, id, after, |a, b| {
                 behind.contains(&a) != behind.contains(&b)
             });
         } else {
@@ -224,9 +221,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         if !behind.is_empty() {
             let lasts = self.random.between(Duration::ZERO, Duration::from_secs(2));
             let is_behind = |node| node == new || behind.contains(&node);
-            self.cut_links(Fault::Partition, self.ids(), new, lasts, |a, b| {
-                is_behind(a) != is_behind(b)
-            });
+            self.cut_links(Fault::Partition, new, lasts, |a, b| is_behind(a) != is_behind(b));
         }
         Ok(())
     }
@@ -272,7 +267,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         // A removed node stops writing once a member tells it of its removal. So often none can.
         if !self.members().contains(&id) && self.faults.has(Fault::OneWay) {
             let lasts = self.random.between(Duration::ZERO, Duration::from_secs(2));
-            self.cut_links(Fault::OneWay, self.ids(), id, lasts, |_, to| to == id);
+            self.cut_links(Fault::OneWay, id, lasts, |_, to| to == id);
         }
         Ok(())
     }

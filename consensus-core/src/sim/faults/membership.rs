@@ -16,10 +16,7 @@ use crate::{
             voters::{Members, NodeId},
         },
     },
-    protocols::{
-        log_protocol::LogProtocol,
-        sim_hooks::{fault::Fault, log::Judge},
-    },
+    protocols::{log_protocol::LogProtocol, sim_hooks::log::Judge},
     sim::{
         Failure,
         common::machine::CrashPoint,
@@ -187,14 +184,6 @@ impl<P: LogProtocol> World<'_, P> {
         self.requested_changes.push(RequestedChange { change: change.clone(), until });
         self.send_admin_request(node, Admin::Change(change), time_limit);
         Ok(())
-    }
-
-    /// Records that a requested change has ended.
-    pub(crate) fn on_change_ended(&mut self, change: &Change, is_done: bool) {
-        self.requested_changes.retain(|requested| requested.change != *change);
-        if is_done {
-            self.engine.counts.count(Fault::MembershipChange);
-        }
     }
 
     /// When a leader changes the membership, it sometimes crashes, or is cut off together with some

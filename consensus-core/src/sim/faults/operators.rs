@@ -52,12 +52,13 @@ impl<P: LogProtocol> World<'_, P> {
     pub(crate) fn on_admin_result(&mut self, admin: &Admin, result: &Result<Answered, CallError>) {
         match (admin, result) {
             (Admin::Transfer { .. }, Ok(_)) => self.engine.counts.count(Fault::Transfer),
-            (Admin::Transfer { .. }, Err(_)) => {}
-            (Admin::Change(change), Ok(_)) => self.on_change_ended(change, true),
-            (Admin::Change(change), Err(CallError::Refused(_))) => {
-                self.on_change_ended(change, false);
+            (Admin::Change(change), Ok(_) | Err(CallError::Refused(_))) => {
+                self.requested_changes.retain(|requested| requested.change != *change);
+                if result.is_ok() {
+                    self.engine.counts.count(Fault::MembershipChange);
+                }
             }
-            (Admin::Change(_), Err(_)) => {}
+            (Admin::Transfer { .. } | Admin::Change(_), Err(_)) => {}
         }
     }
 

@@ -154,17 +154,14 @@ impl<'a, P: LogProtocol> World<'a, P> {
             world.add_host(node, adversaries.remove(&node));
             world.start(node)?;
         }
-        for call in 0..world.script.calls.len() {
-            let at = world.script.calls.get(call).map(|planned| planned.at);
-            world.engine.schedule(at.unwrap_or_default(), Event::Call(call));
+        for (number, call) in world.script.calls.iter().enumerate() {
+            world.engine.schedule(call.at, Event::Call(number));
         }
-        for fault_event in 0..world.script.fault_events.len() {
-            let at = world.script.fault_events.get(fault_event).map(|fault_event| fault_event.at);
-            world.engine.schedule(at.unwrap_or_default(), Event::FaultBegins(fault_event));
+        for (number, fault_event) in world.script.fault_events.iter().enumerate() {
+            world.engine.schedule(fault_event.at, Event::FaultBegins(number));
         }
-        for number in 0..world.script.planned_incidents.len() {
-            let at = world.script.planned_incidents.get(number).map(|planned| planned.at);
-            world.engine.schedule(at.unwrap_or_default(), Event::Incident(number));
+        for (number, planned) in world.script.planned_incidents.iter().enumerate() {
+            world.engine.schedule(planned.at, Event::Incident(number));
         }
         world.engine.schedule(Time::ZERO + plan.duration(), Event::Mend);
         Ok(world)

@@ -240,16 +240,12 @@ impl<P: LogProtocol> World<'_, P> {
             return Ok(());
         }
 
-        let planned_crash =
+        let mut planned_crash =
             planned_crash.or_else(|| self.crash_leader_on_write(node, out.as_slice()));
         let is_reconfigured = self.host(node).update_membership();
-        let planned_crash = planned_crash.or_else(|| {
-            if is_reconfigured {
-                self.split_on_reconfigure(node, out.as_slice().len())
-            } else {
-                None
-            }
-        });
+        if is_reconfigured && planned_crash.is_none() {
+            planned_crash = self.split_on_reconfigure(node, out.as_slice().len());
+        }
         if planned_crash == Some(CrashPoint::Before) {
             self.engine.counts.count(Fault::CrashBefore);
             return self.crash(node, CrashKind::Power);
@@ -387,11 +383,7 @@ impl<P: LogProtocol> World<'_, P> {
             self.engine
                 .failure(Flaw::Invariant, format!("{to} cannot read a message of {from}: {error}"))
         })?;
-        let local = self
-            .hosts
-            .get(&to)
-            .map(|host| host.machine.clock.now(self.engine.now))
-            .unwrap_or_default();
+        let local = self.host(to).machine.clock.now(now);
         if let Some(adversary) = &mut self.host(to).adversary {
             let mut out = Vec::new();
             adversary.receive(local, from, message, &mut out);
