@@ -11,6 +11,7 @@ use crate::{
     },
     sim::{
         common::plan::Plan,
+        faults::leases::Leases,
         log::script::{Aim, Environment, FaultEvent, quorums},
     },
 };
@@ -98,7 +99,8 @@ impl DecisionScript {
         let seed = Random::new(plan.seed(), DECISIONS + number).any();
         let supported: Faults = DECISION_FAULTS.into_iter().collect();
         let faults: Faults = plan.faults().iter().filter(|fault| supported.has(*fault)).collect();
-        let mut environment = Environment::draw(&plan.with_seed(seed).with_faults(faults), false);
+        let own_plan = plan.with_seed(seed).with_faults(faults);
+        let mut environment = Environment::draw(&own_plan, Leases::draw(&own_plan, false));
         let mut random = Random::new(seed, SURROUNDINGS);
         let is_calm = faults == Faults::NONE;
         // With a short time, answers come after the retry. With a long one, no retry is needed.

@@ -82,7 +82,7 @@ impl<P: LogProtocol> World<'_, P> {
         if !self.script.has(Incident::ClockAhead) {
             return true;
         }
-        let is_ahead = |host: &Host<P>| host.machine.clock.is_ahead();
+        let is_ahead = |host: &Host<P>| host.machine.clock.was_ahead;
         let is_wrong =
             |node: &NodeId| wrong == Some(*node) || self.hosts.get(node).is_some_and(is_ahead);
         let keeps = |half: &Members| {

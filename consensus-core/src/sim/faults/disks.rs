@@ -82,7 +82,10 @@ impl<P: LogProtocol> World<'_, P> {
         }
         let Some(disks) = &mut host.peer_disks else { return Ok(()) };
         match disks.copy.take() {
-            None => disks.copy = Some((host.journal_disk.copy(), host.snapshot_disk.copy())),
+            None => {
+                disks.copy =
+                    Some((host.journal_disk.disk().copy(), host.snapshot_disk.disk().copy()));
+            }
             Some(copy) if can_lose => return self.restore_old_copy(node, copy),
             Some(copy) => disks.copy = Some(copy),
         }
@@ -134,8 +137,7 @@ impl<P: LogProtocol> World<'_, P> {
                 host.journal_disk.replace(newer.0);
                 host.snapshot_disk.replace(newer.1);
                 // The disk was perhaps full when it was replaced, and that fault may have ended.
-                host.journal_disk.set_full(false);
-                host.snapshot_disk.disk().set_full(false);
+                host.set_disks_full(false);
                 return Ok(false);
             }
             host.is_disk_damaged = true;

@@ -133,9 +133,7 @@ impl<P: LogProtocol> World<'_, P> {
 
     fn fill_disk(&mut self, fault_event: FaultEvent, node: NodeId) {
         self.engine.note_fault(fault_event, node, "its disk is full");
-        let host = self.host(node);
-        host.journal_disk.set_full(true);
-        host.snapshot_disk.disk().set_full(true);
+        self.host(node).set_disks_full(true);
     }
 
     fn slow_down_disk(&mut self, fault_event: FaultEvent, node: NodeId) {
@@ -280,9 +278,9 @@ impl<P: LogProtocol> World<'_, P> {
         self.engine.count_fault(fault_event, node, "its disk is moved to another machine");
         self.crash(node, CrashKind::Power)?;
         let most = 60_000;
-        let offset = (fault_event.pick % (2 * most)) as i64 - most as i64;
-        let drift = (fault_event.pick >> 32) as i64 % 50_000;
-        self.host(node).machine.clock.replace(drift, offset);
+        let clock = &mut self.host(node).machine.clock;
+        clock.offset = (fault_event.pick % (2 * most)) as i64 - most as i64;
+        clock.drift = (fault_event.pick >> 32) as i64 % 50_000;
         Ok(())
     }
 
@@ -294,7 +292,7 @@ impl<P: LogProtocol> World<'_, P> {
         let most = most.unwrap_or(1) * 1_000;
         let offset = (fault_event.pick % (2 * most)) as i64 - most as i64;
         self.engine.count_fault(fault_event, node, format!("its wall clock is off by {offset} ms"));
-        self.host(node).machine.clock.set(offset);
+        self.host(node).machine.clock.offset = offset;
     }
 
     // Disks.
@@ -303,7 +301,7 @@ impl<P: LogProtocol> World<'_, P> {
         self.engine.note_fault(fault_event, node, format!("its next {operation} fails"));
         let host = self.host(node);
         host.planned_disk_fault = Some(fault_event.fault);
-        host.journal_disk.fail_next(operation);
+        host.journal_disk.disk().fail_next(operation);
         if fault_event.pick >> 48 & 1 == 0 {
             host.snapshot_disk.disk().fail_next(operation);
         }
@@ -336,8 +334,7 @@ impl<P: LogProtocol> World<'_, P> {
             // The fault may have hit the leader of that time, and another node may lead by now. So
             // no disk stays full.
             for host in self.hosts.values_mut() {
-                host.journal_disk.set_full(false);
-                host.snapshot_disk.disk().set_full(false);
+                host.set_disks_full(false);
             }
         }
     }
@@ -351,9 +348,8 @@ impl<P: LogProtocol> World<'_, P> {
         let nodes: Vec<NodeId> = self.hosts.keys().copied().collect();
         for node in nodes {
             let host = self.host(node);
-            host.journal_disk.set_full(false);
-            host.journal_disk.mend();
-            host.snapshot_disk.disk().set_full(false);
+            host.set_disks_full(false);
+            host.journal_disk.disk().mend();
             host.snapshot_disk.disk().mend();
             host.machine.clear_faults();
             host.behind_until = Time::ZERO;

@@ -22,8 +22,7 @@ impl<P: LogProtocol> World<'_, P> {
     /// Checks the time until which a node holds a lease, in true time. Skipped in runs where clocks
     /// differ by more than is declared.
     pub(crate) fn check_lease(&mut self, node: NodeId) -> Result<(), Failure> {
-        if !self.script.environment.leases.is_on()
-            || self.script.environment.leases.has_excess_drift()
+        if !self.script.environment.leases.is_on || self.script.environment.leases.has_excess_drift
         {
             return Ok(());
         }
@@ -37,7 +36,7 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Causes an election while the leader holds a lease, in one of several ways.
     pub(crate) fn attack_lease(&mut self, number: usize, fault_event: FaultEvent) {
-        if !self.script.environment.leases.is_on() {
+        if !self.script.environment.leases.is_on {
             return;
         }
         let Some(leader) = self.leader() else { return };
@@ -114,7 +113,7 @@ impl<P: LogProtocol> World<'_, P> {
     /// Drops some connections to a leader that becomes quiescent.
     pub(crate) fn drop_connections_to(&mut self, leader: NodeId) {
         let environment = &self.script.environment;
-        if !environment.leases.is_on()
+        if !environment.leases.is_on
             || !environment.faults.has(Fault::Temptation)
             || self.engine.mended
         {

@@ -11,19 +11,20 @@ use crate::{
 /// The leases and the clock rates of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leases {
-    is_on: bool,
+    /// Whether the group has leases.
+    pub(crate) is_on: bool,
     /// The nodes that keep no leases, one bit each.
     nodes_without: u64,
     /// Whether clocks differ by more than is declared. Then reads under a lease may be stale, but
     /// no other reads.
-    has_excess_drift: bool,
+    pub(crate) has_excess_drift: bool,
     /// The nodes with slow clocks, one bit each. The other clocks are fast. They differ by as much
     /// as is allowed, or by more with `has_excess_drift`. `None` if all rates are random.
     slow: Option<u64>,
     /// Whether all nodes campaign as early as they may.
-    has_early_campaigns: bool,
+    pub(crate) has_early_campaigns: bool,
     /// Whether callers make pauses in which the log does not grow.
-    has_quiet_periods: bool,
+    pub(crate) has_quiet_periods: bool,
 }
 
 const LEASES: u64 = 7;
@@ -62,11 +63,6 @@ impl Leases {
         }
     }
 
-    /// Tells whether the group has leases.
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_on
-    }
-
     /// Tells whether a node keeps leases.
     pub(crate) fn are_kept_by(&self, node: u64) -> bool {
         let promises_nothing =
@@ -79,21 +75,6 @@ impl Leases {
     /// leader.
     pub(crate) fn may_vote_during_lease(&self, node: u64) -> bool {
         self.is_on && !self.are_kept_by(node)
-    }
-
-    /// Tells whether callers make pauses in which the log does not grow.
-    pub(crate) fn has_quiet_periods(&self) -> bool {
-        self.has_quiet_periods
-    }
-
-    /// Tells whether all nodes campaign as early as they may.
-    pub(crate) fn has_early_campaigns(&self) -> bool {
-        self.has_early_campaigns
-    }
-
-    /// Tells whether clocks differ by more than is declared.
-    pub(crate) fn has_excess_drift(&self) -> bool {
-        self.has_excess_drift
     }
 
     /// Returns how much faster or slower than true time clocks run, in millionths.

@@ -34,7 +34,7 @@ impl<P: LogProtocol> World<'_, P> {
         let asked = self.engine.operations.get_mut(operation);
         asked.level = level;
         asked.after = after;
-        asked.clocks_betray = self.script.environment.leases.has_excess_drift();
+        asked.clocks_betray = self.script.environment.leases.has_excess_drift;
         self.note_call(node, operation);
         self.send_operation(node, operation);
     }

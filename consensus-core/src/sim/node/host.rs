@@ -300,6 +300,12 @@ impl<P: LogProtocol> Host<P> {
         self.durable = Token::default();
     }
 
+    /// Leaves no room for the journal and for snapshots, or gives the room back.
+    pub(crate) fn set_disks_full(&mut self, is_full: bool) {
+        self.journal_disk.disk().set_full(is_full);
+        self.snapshot_disk.disk().set_full(is_full);
+    }
+
     /// Tells whether the protocol's invariants are checked on the node.
     pub(crate) fn is_checked(&self) -> bool {
         !self.machine.is_excluded && self.adversary.is_none() && self.liar.is_none()

@@ -261,26 +261,11 @@ impl JournalDisk {
         }
     }
 
-    fn disk(&mut self) -> &mut FaultyDisk {
+    pub(crate) fn disk(&mut self) -> &mut FaultyDisk {
         match &mut self.journal {
             Some(journal) => journal.disk_mut(),
             None => &mut self.idle_disk,
         }
-    }
-
-    /// Lets `changes` more changes reach the disk before the process ends.
-    pub(crate) fn stop_after(&mut self, changes: u64) {
-        self.disk().stop_after(changes);
-    }
-
-    /// Fails the next write or sync.
-    pub(crate) fn fail_next(&mut self, operation: Operation) {
-        self.disk().fail_next(operation);
-    }
-
-    /// Leaves no room for another segment, or gives the room back.
-    pub(crate) fn set_full(&mut self, full: bool) {
-        self.disk().set_full(full);
     }
 
     /// Makes the next write go to the wrong place.
@@ -300,19 +285,9 @@ impl JournalDisk {
         self.disk().rot(pick)
     }
 
-    /// Cancels planned faults that have not happened.
-    pub(crate) fn mend(&mut self) {
-        self.disk().mend();
-    }
-
     /// Returns how many batches are durable of all that were ever written.
     pub(crate) fn batches(&self) -> u64 {
         self.journal.as_ref().map_or(0, Journal::durable_batches)
-    }
-
-    /// Returns a copy of what is durable on the disk.
-    pub(crate) fn copy(&mut self) -> FaultyDisk {
-        self.disk().copy()
     }
 
     /// Replaces the disk while the node is down. Returns the previous disk.

@@ -158,11 +158,6 @@ impl SnapshotDisk {
         self.disk().rot(pick)
     }
 
-    /// Returns a copy of what is durable on its disk.
-    pub(crate) fn copy(&mut self) -> FaultyDisk {
-        self.disk().copy()
-    }
-
     /// Replaces the disk while the node is down. Returns the previous disk.
     pub(crate) fn replace(&mut self, idle_disk: FaultyDisk) -> FaultyDisk {
         std::mem::replace(&mut self.idle_disk, idle_disk)

@@ -55,7 +55,7 @@ impl<P: LogProtocol> World<'_, P> {
         };
         if let Some(changes) = stop {
             self.engine.counts.count(Fault::CrashBetween);
-            self.host(node).journal_disk.stop_after(changes);
+            self.host(node).journal_disk.disk().stop_after(changes);
         }
         let committed = self.host(node).journal_disk.commit();
         if self.host(node).journal_disk.take_misdirected() {

@@ -70,23 +70,9 @@ impl Clock {
         ClockReading { wall: self.wall(now), steady: WallTime(self.began.0 + since) }
     }
 
-    /// Tells whether the wall clock is ahead by days, or was at any time before.
-    pub(crate) fn is_ahead(&self) -> bool {
-        self.was_ahead
-    }
-
     /// Sets the wall clock ahead by this many hours.
     pub(crate) fn set_ahead(&mut self, hours: i64) {
         self.offset = hours * HOUR;
         self.was_ahead = true;
-    }
-
-    pub(crate) fn set(&mut self, offset: i64) {
-        self.offset = offset;
-    }
-
-    pub(crate) fn replace(&mut self, drift: i64, offset: i64) {
-        self.drift = drift;
-        self.offset = offset;
     }
 }

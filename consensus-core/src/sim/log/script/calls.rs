@@ -67,14 +67,14 @@ pub(super) fn draw_read_level(
     random: &mut Random,
 ) -> RequestedLevel {
     match random.below(10) {
-        0..4 if environment.leases.is_on() => RequestedLevel::Level(ReadLevel::Lease),
+        0..4 if environment.leases.is_on => RequestedLevel::Level(ReadLevel::Lease),
         0..5 => RequestedLevel::Level(declared),
         5 => RequestedLevel::Level(ReadLevel::Linearizable),
         6..8 => {
             let timeout = environment.election_timeout;
             let lags = [timeout / 50, timeout / 4, timeout, timeout * 4];
             let max_lag = random.pick(&lags).copied().unwrap_or(timeout);
-            if environment.leases.has_excess_drift() {
+            if environment.leases.has_excess_drift {
                 // If a clock is so far off, the age of a state is unknown.
                 return RequestedLevel::Level(ReadLevel::Linearizable);
             }

@@ -177,7 +177,7 @@ impl Script {
         probes: Vec<Body>,
         leases: Leases,
     ) -> Self {
-        let mut environment = Environment::with_leases(plan, leases);
+        let mut environment = Environment::draw(plan, leases);
         // A segment must have room for the longest possible record.
         let all = bodies.iter().map(|(body, _)| body).chain(&probes);
         let longest = all.map(|body| body.bytes().len()).max();
@@ -186,8 +186,6 @@ impl Script {
         environment.segment_bytes = environment.segment_bytes.max(needed.next_multiple_of(512));
         let fault_events = draw_fault_events(plan, &environment);
         let calls = calls(plan, &environment, bodies, &fault_events);
-        let rollout = None;
-        let planned_incidents = Vec::new();
         Self {
             environment,
             fault_events,
@@ -195,8 +193,8 @@ impl Script {
             probes,
             program,
             versions,
-            rollout,
-            planned_incidents,
+            rollout: None,
+            planned_incidents: Vec::new(),
             byzantine: None,
             serving: Serving::default(),
         }
@@ -268,11 +266,7 @@ impl Script {
 
 impl Environment {
     /// Draws the behaviour of the group and its environment.
-    pub(crate) fn draw(plan: &Plan, declares_leases: bool) -> Self {
-        Self::with_leases(plan, Leases::draw(plan, declares_leases))
-    }
-
-    fn with_leases(plan: &Plan, leases: Leases) -> Self {
+    pub(crate) fn draw(plan: &Plan, leases: Leases) -> Self {
         let mut random = Random::new(plan.seed(), SETUP);
         // Each run has some kinds of fault and lacks others. All of them together would hide what
         // each alone shows (Groce et al., "Swarm Testing", 2012).
@@ -315,7 +309,7 @@ impl Environment {
             election_timeout,
             heartbeat,
             pre_vote,
-            check_quorum: check_quorum || leases.is_on(),
+            check_quorum: check_quorum || leases.is_on,
             leases,
             may_quiesce: faults.has(Fault::Rest),
             append_bytes_max: *random.pick(&[1, 64, 512, 4_096]).unwrap_or(&64),
@@ -356,9 +350,7 @@ impl Environment {
         self.losses_max = self.losses_max.min(nodes - prepare.max(accept));
         self.quorums = Some((prepare, accept));
     }
-}
 
-impl Environment {
     /// Returns the true time that passes while the slowest clock counts `duration`.
     pub(crate) fn by_slowest_clock(&self, duration: Duration) -> Duration {
         let slowest = self.drift.iter().copied().min().unwrap_or_default().min(0);
@@ -384,7 +376,7 @@ impl Environment {
     /// Returns how much a node is preferred as a leader.
     pub(crate) fn priority(&self, node: u64) -> u8 {
         // A node that may campaign does so at once, which shows a lease that lasts too long.
-        if self.leases.has_early_campaigns() {
+        if self.leases.has_early_campaigns {
             return u8::MAX;
         }
         let place = (node as usize).checked_sub(1);
@@ -485,12 +477,12 @@ fn draw_times(
     let mut together = Time::ZERO;
     // If clocks break leases, reads of other levels must run at the same time as reads under a
     // lease.
-    let callers = if environment.leases.has_excess_drift() { 4 } else { 1 }.max(plan.callers());
+    let callers = if environment.leases.has_excess_drift { 4 } else { 1 }.max(plan.callers());
     // A group that may become quiescent is used in bursts. So are groups with leases: leases are in
     // danger while the log does not grow, since every node whose log is complete may be elected.
-    let has_excess_drift = environment.leases.has_excess_drift();
+    let has_excess_drift = environment.leases.has_excess_drift;
     let in_bursts =
-        (environment.may_quiesce || environment.leases.has_quiet_periods()) && !has_excess_drift;
+        (environment.may_quiesce || environment.leases.has_quiet_periods) && !has_excess_drift;
     let count_bursts = if in_bursts { 3 + random.below(6) } else { 0 };
     let mut bursts: Vec<_> =
         (0..count_bursts).map(|_| random.between(first, plan.duration())).collect();
