@@ -30,6 +30,10 @@ impl Parse for Entry {
         let key = Ident::parse_any(input)?;
         let mut rest = TokenStream::new();
         let assigned = input.parse::<Option<Token![=]>>()?.is_some();
+        // A comma between the parameters of a type does not end the value.
+        if assigned && input.fork().parse::<Type>().is_ok() {
+            input.parse::<Type>()?.to_tokens(&mut rest);
+        }
         while !input.is_empty() && !input.peek(Token![,]) {
             rest.extend([input.parse::<TokenTree>()?]);
         }

@@ -194,3 +194,11 @@ fn states_named_like_keywords_compile() {
         assert!(text.contains(module) && !text.contains("compile_error"), "{text}");
     }
 }
+
+// Goal: a comma between the parameters of a type does not end an option.
+#[test]
+fn option_takes_a_type_with_several_parameters() {
+    let item = "#[replica(events = Result<u8, String>, version = 2)] struct A;";
+    let text = code(derive::replicated(tokens(item)));
+    assert!(!text.contains("compile_error"), "{text}");
+}
