@@ -8,7 +8,7 @@ use consensus_core::saga::{AttemptOutcome, Call, Graph, Op};
 use tokio::sync::broadcast;
 
 use super::{
-    coordinator::{Coordinator, Replied},
+    coordinator::{Coordinator, Input},
     executor::Attempt,
     unknown::with_reason,
 };
@@ -50,7 +50,7 @@ impl Drop for Report {
     fn drop(&mut self) {
         let outcome = std::mem::replace(&mut self.outcome, AttemptOutcome::Unknown);
         let reason = self.reason.take();
-        self.coordinator.do_send(Replied { call: self.call.clone(), outcome, reason });
+        self.coordinator.do_send(Input::Replied { call: self.call.clone(), outcome, reason });
     }
 }
 

@@ -87,65 +87,35 @@ enum Role {
     Executing(Box<ExecutorState>, broadcast::Sender<()>),
 }
 
-/// The leader may have changed.
-struct LeaderChanged;
-
-/// The replica on this node applied something.
-struct Applied;
-
-/// The result of a claim.
-struct Claimed(Result<Claim>);
-
-/// The result of a write in this epoch.
-struct Written(Epoch, Result<Result<(), AppendError>>);
-
-/// The outcome of an attempt.
-pub(super) struct Replied {
-    pub(super) call: Call,
-    pub(super) outcome: AttemptOutcome,
-    /// Why the outcome is unknown, if it is.
-    pub(super) reason: Option<String>,
+/// A message for the coordinator.
+pub(super) enum Input {
+    /// The leader may have changed.
+    LeaderChanged,
+    /// The replica on this node applied something.
+    Applied,
+    /// The result of a claim.
+    Claimed(Result<Claim>),
+    /// The result of a write in this epoch.
+    Written(Epoch, Result<Result<(), AppendError>>),
+    /// The outcome of an attempt, and why it is unknown, if it is.
+    Replied { call: Call, outcome: AttemptOutcome, reason: Option<String> },
+    /// The answer to a query for news: the epoch in which it was sent, the news, and the log index
+    /// of the state that was read.
+    NewsReceived(Option<Epoch>, Result<(News, Index)>),
+    /// A caller waits until a saga has ended or is stuck.
+    WaitForSaga { saga: SagaId, since: Index, to: oneshot::Sender<Result<Standing>> },
+    /// A caller waits for the result of an operator's command.
+    WaitForCommand { number: u64, to: oneshot::Sender<Result<Option<String>>> },
+    /// An operator reads the present requests of a saga.
+    ReadLiveState { saga: SagaId, to: oneshot::Sender<LiveState> },
+    /// An operator reads why sagas repeat their steps. Only the executor answers.
+    ReadLastErrors { sagas: Vec<SagaId>, to: oneshot::Sender<Vec<Option<String>>> },
+    /// The metrics read how often the most persistent failure was tried. Only the executor answers.
+    ReadAttemptsMax(oneshot::Sender<u32>),
 }
 
-/// The answer to a query for news: the epoch in which it was sent, the news, and the log index of
-/// the state that was read.
-struct NewsReceived(Option<Epoch>, Result<(News, Index)>);
-
-/// A caller waits until a saga has ended or is stuck.
-pub(super) struct WaitForSaga {
-    pub(super) saga: SagaId,
-    pub(super) since: Index,
-    pub(super) to: oneshot::Sender<Result<Standing>>,
-}
-
-/// A caller waits for the result of an operator's command.
-pub(super) struct WaitForCommand {
-    pub(super) number: u64,
-    pub(super) to: oneshot::Sender<Result<Option<String>>>,
-}
-
-/// The metrics read how often the most persistent failure was tried. Only the executor answers.
-pub(super) struct ReadAttemptsMax(pub(super) oneshot::Sender<u32>);
-
-/// An operator reads the present requests of a saga.
-pub(super) struct ReadLiveState {
-    pub(super) saga: SagaId,
-    pub(super) to: oneshot::Sender<LiveState>,
-}
-
-/// An operator reads why sagas repeat their steps. Only the executor answers.
-pub(super) struct ReadLastErrors {
-    pub(super) sagas: Vec<SagaId>,
-    pub(super) to: oneshot::Sender<Vec<Option<String>>>,
-}
-
-macro_rules! messages {
-    ($($message:ty),* $(,)?) => { $(impl Message for $message { type Result = (); })* };
-}
-
-messages! {
-    LeaderChanged, Applied, Claimed, Written, Replied, NewsReceived, WaitForSaga, WaitForCommand,
-    ReadLiveState, ReadLastErrors, ReadAttemptsMax
+impl Message for Input {
+    type Result = ();
 }
 
 impl Coordinator {
@@ -181,7 +151,7 @@ impl Coordinator {
                 let id = self.context.id;
                 runtime::spawn(async move {
                     let claimed = Source::Framework.scope(claim(&client, id)).await;
-                    coordinator.do_send(Claimed(claimed));
+                    coordinator.do_send(Input::Claimed(claimed));
                 });
             }
             (Role::Executing(executor, _), false) => {
@@ -231,7 +201,7 @@ impl Coordinator {
                     Answer::News(news) => Ok((news, token.index())),
                     other => Err(unexpected_answer(&other)),
                 });
-            coordinator.do_send(NewsReceived(epoch, heard));
+            coordinator.do_send(Input::NewsReceived(epoch, heard));
         });
     }
 
@@ -280,7 +250,7 @@ impl Coordinator {
                 Reply::Written(written) => Ok(written),
                 other => Err(unexpected_answer(&other)),
             });
-            coordinator.do_send(Written(epoch, written));
+            coordinator.do_send(Input::Written(epoch, written));
         });
     }
 
@@ -329,18 +299,14 @@ impl Actor for Coordinator {
             return;
         }
         let _guard = AbortOnPanic("saga coordinator");
-        forward(self.context.group.log.status.follow(), ctx.address(), || LeaderChanged);
-        forward(self.context.group.log.status.follow_applied(), ctx.address(), || Applied);
+        forward(self.context.group.log.status.follow(), ctx.address(), || Input::LeaderChanged);
+        forward(self.context.group.log.status.follow_applied(), ctx.address(), || Input::Applied);
         self.check_leadership(ctx);
     }
 }
 
 /// Sends a message to the coordinator after each change.
-fn forward<M>(mut changes: broadcast::Receiver<()>, to: Addr<Coordinator>, message: fn() -> M)
-where
-    M: Message<Result = ()> + Send + 'static,
-    Coordinator: Handler<M>,
-{
+fn forward(mut changes: broadcast::Receiver<()>, to: Addr<Coordinator>, message: fn() -> Input) {
     runtime::spawn(async move {
         // A missed notification counts like a received one.
         while !matches!(changes.recv().await, Err(broadcast::error::RecvError::Closed)) {
@@ -351,29 +317,45 @@ where
     });
 }
 
-impl Handler<LeaderChanged> for Coordinator {
+impl Handler<Input> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, _: LeaderChanged, ctx: &mut Self::Context) {
+    fn handle(&mut self, input: Input, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        self.check_leadership(ctx);
+        match input {
+            Input::LeaderChanged => self.check_leadership(ctx),
+            Input::Applied => self.query_news(ctx),
+            Input::Claimed(claimed) => self.on_claimed(claimed, ctx),
+            Input::Written(epoch, written) => self.on_written(epoch, written, ctx),
+            Input::Replied { call, outcome, reason } => {
+                self.on_replied(&call, outcome, reason, ctx)
+            }
+            Input::NewsReceived(epoch, heard) => self.on_news_received(epoch, heard, ctx),
+            Input::WaitForSaga { saga, since, to } => {
+                self.waiters.wait_for_saga(saga, since, to);
+                self.query_news(ctx);
+            }
+            Input::WaitForCommand { number, to } => {
+                self.waiters.wait_for_command(number, to);
+                self.query_news(ctx);
+            }
+            Input::ReadLiveState { saga, to } => self.on_read_live_state(saga, to),
+            Input::ReadLastErrors { sagas, to } => {
+                if let Role::Executing(executor, _) = &self.role {
+                    to.send(sagas.into_iter().map(|saga| executor.last_error(saga)).collect()).ok();
+                }
+            }
+            Input::ReadAttemptsMax(to) => {
+                if let Role::Executing(executor, _) = &self.role {
+                    to.send(executor.attempts_max()).ok();
+                }
+            }
+        }
     }
 }
 
-impl Handler<Applied> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, _: Applied, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
-        self.query_news(ctx);
-    }
-}
-
-impl Handler<Claimed> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, Claimed(claimed): Claimed, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
+impl Coordinator {
+    fn on_claimed(&mut self, claimed: Result<Claim>, ctx: &mut Context<Self>) {
         if !matches!(self.role, Role::Claiming) {
             return;
         }
@@ -402,13 +384,13 @@ impl Handler<Claimed> for Coordinator {
             }
         }
     }
-}
 
-impl Handler<Written> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, Written(epoch, written): Written, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
+    fn on_written(
+        &mut self,
+        epoch: Epoch,
+        written: Result<Result<(), AppendError>>,
+        ctx: &mut Context<Self>,
+    ) {
         let Role::Executing(executor, _) = &mut self.role else { return };
         if executor.epoch != epoch {
             return;
@@ -438,27 +420,28 @@ impl Handler<Written> for Coordinator {
             }
         }
     }
-}
 
-impl Handler<Replied> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, Replied { call, outcome, reason }: Replied, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
+    fn on_replied(
+        &mut self,
+        call: &Call,
+        outcome: AttemptOutcome,
+        reason: Option<String>,
+        ctx: &mut Context<Self>,
+    ) {
         let Role::Executing(executor, _) = &mut self.role else { return };
         if executor.epoch == call.epoch {
-            executor.note_reason(&call, reason);
-            executor.handle_reply(&call, outcome, self.context.now());
+            executor.note_reason(call, reason);
+            executor.handle_reply(call, outcome, self.context.now());
             self.send_ready_work(ctx);
         }
     }
-}
 
-impl Handler<NewsReceived> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, NewsReceived(epoch, heard): NewsReceived, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
+    fn on_news_received(
+        &mut self,
+        epoch: Option<Epoch>,
+        heard: Result<(News, Index)>,
+        ctx: &mut Context<Self>,
+    ) {
         self.is_querying = false;
         match heard {
             Ok((news, index)) => {
@@ -484,33 +467,8 @@ impl Handler<NewsReceived> for Coordinator {
             }
         }
     }
-}
 
-impl Handler<WaitForSaga> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, WaitForSaga { saga, since, to }: WaitForSaga, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
-        self.waiters.wait_for_saga(saga, since, to);
-        self.query_news(ctx);
-    }
-}
-
-impl Handler<WaitForCommand> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, WaitForCommand { number, to }: WaitForCommand, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
-        self.waiters.wait_for_command(number, to);
-        self.query_news(ctx);
-    }
-}
-
-impl Handler<ReadLiveState> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, ReadLiveState { saga, to }: ReadLiveState, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
+    fn on_read_live_state(&self, saga: SagaId, to: oneshot::Sender<LiveState>) {
         let under_way = match &self.role {
             Role::Executing(executor, _) if self.leads() => {
                 let (under_way, reasons) = executor.under_way(saga);
@@ -522,26 +480,5 @@ impl Handler<ReadLiveState> for Coordinator {
         let in_charge = self.leader().map(NodeId::number);
         // The caller may have stopped waiting.
         to.send(LiveState { in_charge, under_way }).ok();
-    }
-}
-
-impl Handler<ReadLastErrors> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, ReadLastErrors { sagas, to }: ReadLastErrors, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("saga coordinator");
-        if let Role::Executing(executor, _) = &self.role {
-            to.send(sagas.into_iter().map(|saga| executor.last_error(saga)).collect()).ok();
-        }
-    }
-}
-
-impl Handler<ReadAttemptsMax> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, ReadAttemptsMax(to): ReadAttemptsMax, _: &mut Self::Context) {
-        if let Role::Executing(executor, _) = &self.role {
-            to.send(executor.attempts_max()).ok();
-        }
     }
 }

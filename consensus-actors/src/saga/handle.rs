@@ -12,9 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::{
-    coordinator::{
-        Coordinator, ReadAttemptsMax, ReadLastErrors, ReadLiveState, WaitForCommand, WaitForSaga,
-    },
+    coordinator::{Coordinator, Input},
     definition::{Definitions, SagaDefinition},
     early_write::IdleEpoch,
     listed::{Listed, Saga},
@@ -151,7 +149,7 @@ impl Sagas {
         }
         // The requests in flight are read after the log, so that they are at least as new.
         let (to, live) = oneshot::channel();
-        self.coordinator.do_send(ReadLiveState { saga: id, to });
+        self.coordinator.do_send(Input::ReadLiveState { saga: id, to });
         let live = live.await.map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied))?;
         let graph = self.graph_of(&log);
         Ok(Shown::new(self.listed(row), log, graph, live))
@@ -278,7 +276,7 @@ impl Sagas {
             other => return Err(unexpected_answer(&other)),
         };
         let (to, answer) = oneshot::channel();
-        self.coordinator.do_send(WaitForCommand { number, to });
+        self.coordinator.do_send(Input::WaitForCommand { number, to });
         let stopping = |_| Error::stopping(consensus_core::Outcome::Unknown);
         match answer.await.map_err(stopping)?? {
             None => Ok(()),
@@ -361,7 +359,7 @@ impl Sagas {
     /// Returns the highest number of attempts at a pending request, if this node is the executor.
     pub(crate) async fn attempts_max(&self) -> Option<u32> {
         let (to, answer) = oneshot::channel();
-        self.coordinator.do_send(ReadAttemptsMax(to));
+        self.coordinator.do_send(Input::ReadAttemptsMax(to));
         answer.await.ok()
     }
 
@@ -373,7 +371,7 @@ impl Sagas {
 impl HostedSagas for Sagas {
     fn last_errors(&self, sagas: Vec<SagaId>) -> oneshot::Receiver<Vec<Option<String>>> {
         let (to, answer) = oneshot::channel();
-        self.coordinator.do_send(ReadLastErrors { sagas, to });
+        self.coordinator.do_send(Input::ReadLastErrors { sagas, to });
         answer
     }
 }
@@ -424,7 +422,7 @@ impl<S> Run<S> {
             since => since,
         };
         let (to, answer) = oneshot::channel();
-        self.sagas.coordinator.do_send(WaitForSaga { saga: self.id, since, to });
+        self.sagas.coordinator.do_send(Input::WaitForSaga { saga: self.id, since, to });
         let stopping = |_| Error::stopping(consensus_core::Outcome::Unknown);
         let standing = answer.await.map_err(stopping)??;
         if standing == Standing::EndedLongAgo {
