@@ -62,13 +62,13 @@ pub(super) fn launch(
     executor: broadcast::Receiver<()>,
 ) {
     let Attempt { registered, input, cx, call } = attempt;
-    let step = registered.graph().step(call.key.step);
+    let step = registered.graph.step(call.key.step);
     let limit = step.map_or(Duration::ZERO, |step| step.timeout);
     let output = call.output.clone();
     let mut report = Report { coordinator, call, outcome: AttemptOutcome::Unknown, reason: None };
     let attempt = async move {
         let key = report.call.key;
-        let work = with_reason(registered.definition.run(input, cx, output));
+        let work = with_reason(registered.run(input, cx, output));
         let running = run_attempt(Source::Step.scope(work), limit);
         match unless_replaced(executor, running).await {
             Some(Ok((outcome, reason))) => {
@@ -81,7 +81,7 @@ pub(super) fn launch(
             None => {}
         }
         if let Some(reason) = &report.reason {
-            let graph = registered.graph();
+            let graph = &registered.graph;
             let step = graph.step(key.step).map_or("", |step| &step.name);
             let text = format!("the outcome of step {step:?} of {graph} is unknown: {reason}");
             let attempt = report.call.attempt;
@@ -94,7 +94,7 @@ pub(super) fn launch(
             }
         }
         if let Some(simulation) = hooks() {
-            report.show_to(&*simulation, registered.graph());
+            report.show_to(&*simulation, &registered.graph);
         }
         drop(report);
     };

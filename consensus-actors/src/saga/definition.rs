@@ -1,9 +1,6 @@
 //! The trait by which users define a saga, and the definitions that are registered on a node.
 
-use std::{
-    collections::BTreeSet, future::Future, marker::PhantomData, num::NonZeroU32, pin::Pin,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, future::Future, num::NonZeroU32, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -136,68 +133,41 @@ pub trait SagaDefinition: Serialize + DeserializeOwned + Clone + Send + Sync + '
     }
 }
 
-/// A definition with its type erased.
-pub(super) trait Definition: Send + Sync {
-    fn graph(&self) -> &Arc<Graph>;
+/// The future of an attempt at a step or at its compensation.
+type Running = BoxFuture<'static, core::AttemptOutcome>;
 
-    /// Checks that the input can be decoded.
-    fn check(&self, input: &Bytes) -> Result;
-
-    /// Carries out a step or its compensation, depending on the key in `cx`.
-    fn run(
-        &self,
-        input: Bytes,
-        cx: SagaCx,
-        output: Option<Bytes>,
-    ) -> BoxFuture<'static, core::AttemptOutcome>;
+fn run_typed<S: SagaDefinition>(
+    input: Bytes,
+    cx: SagaCx,
+    output: Option<Bytes>,
+    outlasts_rejections: bool,
+) -> Running {
+    Box::pin(async move {
+        let input = match decode::<S>(&input) {
+            Ok(input) => input,
+            Err(error) => {
+                unknown::record(error);
+                return core::AttemptOutcome::Unknown;
+            }
+        };
+        let step = cx.key().step;
+        let attempt = async {
+            match cx.key().op {
+                Op::Action => of_action(input.act(step, &cx).await),
+                Op::Undo => of_undo(input.undo(step, &cx, output).await),
+            }
+        };
+        step_keys::scope(cx.request(), outlasts_rejections, attempt).await
+    })
 }
 
-struct Typed<S> {
-    graph: Arc<Graph>,
-    input: PhantomData<fn() -> S>,
-}
-
-impl<S: SagaDefinition> Definition for Typed<S> {
-    fn graph(&self) -> &Arc<Graph> {
-        &self.graph
-    }
-
-    fn check(&self, input: &Bytes) -> Result {
-        decode::<S>(input).map(drop)
-    }
-
-    fn run(
-        &self,
-        input: Bytes,
-        cx: SagaCx,
-        output: Option<Bytes>,
-    ) -> BoxFuture<'static, core::AttemptOutcome> {
-        let class = self.graph.step(cx.key().step).map(|step| step.class);
-        let outlasts_rejections = cx.key().op == Op::Undo || class == Some(core::Class::Retriable);
-        Box::pin(async move {
-            let input = match decode::<S>(&input) {
-                Ok(input) => input,
-                Err(error) => {
-                    unknown::record(error);
-                    return core::AttemptOutcome::Unknown;
-                }
-            };
-            let step = cx.key().step;
-            let attempt = async {
-                match cx.key().op {
-                    Op::Action => of_action(input.act(step, &cx).await),
-                    Op::Undo => of_undo(input.undo(step, &cx, output).await),
-                }
-            };
-            step_keys::scope(cx.request(), outlasts_rejections, attempt).await
-        })
-    }
-}
-
-/// A registered definition.
+/// A registered definition, with its type erased.
 #[derive(Clone)]
 pub(super) struct Registered {
-    pub(super) definition: Arc<dyn Definition>,
+    pub(super) graph: Arc<Graph>,
+    /// Checks that an input can be decoded.
+    pub(super) check_input: fn(&Bytes) -> Result,
+    run_typed: fn(Bytes, SagaCx, Option<Bytes>, bool) -> Running,
     pub(super) digest: u128,
     pub(super) concurrency: fn(StepId) -> Option<NonZeroU32>,
     /// For each step, all steps that it waits for, directly or indirectly.
@@ -214,13 +184,21 @@ impl Registered {
             all.extend(through.iter().filter_map(|step| before.get(step)).flatten());
             before.insert(id, all);
         }
-        let digest = graph.digest();
-        let definition = Arc::new(Typed::<S> { graph, input: PhantomData });
-        Self { definition, digest, concurrency: S::step_concurrency, before: Arc::new(before) }
+        Self {
+            digest: graph.digest(),
+            graph,
+            check_input: |input| decode::<S>(input).map(drop),
+            run_typed: run_typed::<S>,
+            concurrency: S::step_concurrency,
+            before: Arc::new(before),
+        }
     }
 
-    pub(super) fn graph(&self) -> &Arc<Graph> {
-        self.definition.graph()
+    /// Carries out a step or its compensation, depending on the key in `cx`.
+    pub(super) fn run(&self, input: Bytes, cx: SagaCx, output: Option<Bytes>) -> Running {
+        let class = self.graph.step(cx.key().step).map(|step| step.class);
+        let outlasts_rejections = cx.key().op == Op::Undo || class == Some(core::Class::Retriable);
+        (self.run_typed)(input, cx, output, outlasts_rejections)
     }
 
     /// Returns all steps that a step waits for, directly or indirectly.
@@ -236,9 +214,9 @@ pub(super) struct Definitions(SortedMap<u128, Registered>);
 impl Definitions {
     pub(super) fn add<S: SagaDefinition>(&mut self) -> Result {
         let registered = Registered::new::<S>();
-        let graph = Arc::clone(registered.graph());
+        let graph = &registered.graph;
         let same = |other: &Registered| {
-            let other = other.graph();
+            let other = &other.graph;
             (other.name(), other.version()) == (graph.name(), graph.version())
         };
         if self.0.values().any(same) {
@@ -252,7 +230,7 @@ impl Definitions {
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.values().map(|registered| registered.graph().name())
+        self.0.values().map(|registered| registered.graph.name())
     }
 
     pub(super) fn find(&self, digest: u128) -> Option<&Registered> {

@@ -253,11 +253,8 @@ impl ExecutorState {
             );
             Note { is_unknown: true, ..saga_note(cause) }
         })?;
-        registered
-            .definition
-            .check(input)
-            .map_err(|error| saga_note(error.message().to_owned()))?;
-        let graph = Arc::clone(registered.graph());
+        (registered.check_input)(input).map_err(|error| saga_note(error.message().to_owned()))?;
+        let graph = Arc::clone(&registered.graph);
         let mut out = Vec::new();
         let saga = if self.is_restored(log) {
             Saga::load((id, graph), self.epoch, log, now)
@@ -313,7 +310,7 @@ impl ExecutorState {
         match (ordered, &held.restored_log) {
             // No step has failed, so there is only the restore to get over.
             (Err(_), Some(log)) if matches!(order, Order::Retry(None) | Order::Repeat(None)) => {
-                let of = (*saga, Arc::clone(held.registered.graph()));
+                let of = (*saga, Arc::clone(&held.registered.graph));
                 held.saga = Saga::resume(of, self.epoch, log, now, &mut out)
                     .map_err(|error| error.to_string())?;
             }

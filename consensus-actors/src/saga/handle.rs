@@ -210,7 +210,7 @@ impl Sagas {
     /// this node.
     pub(crate) fn graph_of(&self, log: &[Entry]) -> Option<&Graph> {
         let Record::Begun { digest, .. } = log.first()?.record else { return None };
-        Some(self.definitions.find(digest)?.graph())
+        Some(&*self.definitions.find(digest)?.graph)
     }
 
     pub(super) async fn begin<S: SagaDefinition>(
@@ -242,7 +242,7 @@ impl Sagas {
             return Err(Error::new(Code::TooLarge, message));
         }
         let begin = Begin { definition, digest, input, holds, parent };
-        let first_write = self.idle_epoch.first_write(saga, &begin, registered.graph());
+        let first_write = self.idle_epoch.first_write(saga, &begin, &registered.graph);
         let first_write = first_write.map(|write| self.client.apply(&write));
         let begun = self.client.apply(&Command::Begin(saga, begin)).send()?;
         // Its result does not matter: the executor writes what is missing.

@@ -38,7 +38,7 @@ impl Case {
             let expected = "the definition returns a valid graph";
             cannot_start(std::any::type_name::<S>(), expected, panic_message(&*panic).to_owned())
         })?;
-        let saga = registered.graph().to_string();
+        let saga = registered.graph.to_string();
         if fixtures.has_no_checks() {
             let came = "there is no check: add one with `.check(..)`";
             return Err(cannot_start(&saga, "the test has at least one check", came.to_owned()));
@@ -50,9 +50,9 @@ impl Case {
             let came = format!("it takes {} bytes, more than {PAYLOAD_BYTES_MAX}", input.len());
             return Err(cannot_start(&saga, expected, came));
         }
-        let read = registered.definition.check(&input);
+        let read = (registered.check_input)(&input);
         read.map_err(|error| cannot_start(&saga, expected, error.message().to_owned()))?;
-        let graph = registered.graph();
+        let graph = &registered.graph;
         let steps = graph.steps().map(|(_, step)| {
             let attempts_max = Some(step.retry.attempts_before_pivot().min(ATTEMPTS_MAX));
             Step { retry: Retry { attempts_max, ..step.retry }, ..step.clone() }

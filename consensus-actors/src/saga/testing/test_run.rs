@@ -298,7 +298,7 @@ impl<'a> TestRun<'a> {
         let key = call.key;
         let graph = &self.case.graph;
         let limit = graph.step(key.step).map(|step| step.timeout).unwrap_or_default();
-        let work = with_reason(registered.definition.run(input, cx, call.output));
+        let work = with_reason(registered.run(input, cx, call.output));
         let (outcome, why) = match run_attempt(work, limit).await {
             Ok((outcome, reason)) => {
                 let why = if outcome == AttemptOutcome::Unknown { reason } else { None };

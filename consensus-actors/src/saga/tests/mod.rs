@@ -219,7 +219,7 @@ impl Setup {
 
     fn run(&self, attempt: Attempt) -> AttemptOutcome {
         let Attempt { registered, input, cx, call } = attempt;
-        self.runtime.block_on(registered.definition.run(input, cx, call.output))
+        self.runtime.block_on(registered.run(input, cx, call.output))
     }
 
     /// Runs an executor for at most this number of writes. Returns whether it reached that number,
