@@ -161,6 +161,12 @@ impl Script {
         }
     }
 
+    /// Returns the record after which the executor stops, if it does.
+    pub(super) fn crash_after(&self) -> Option<Seq> {
+        let Fault::Crash { after, .. } = self.fault else { return None };
+        Some(after)
+    }
+
     /// Returns which requests arrive once more after the saga has ended.
     pub(super) fn late(&self) -> Late {
         match (self.fault, self.scenario) {

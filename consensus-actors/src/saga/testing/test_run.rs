@@ -199,14 +199,7 @@ impl<'a> TestRun<'a> {
 
     fn is_crash_due(&self) -> bool {
         let last = self.ledger.log(self.id).last().map(|last| last.seq);
-        match self.script.fault {
-            Fault::Crash { after, .. } => !self.has_crashed && last == Some(after),
-            Fault::None
-            | Fault::Twice(_)
-            | Fault::ReplyLost(_)
-            | Fault::UndoRefused(_)
-            | Fault::UndoRepliesLost(_) => false,
-        }
+        !self.has_crashed && self.script.crash_after().is_some_and(|after| last == Some(after))
     }
 
     /// Drops the executor with everything that is not durable, and starts another one from the log.
@@ -349,18 +342,12 @@ impl<'a> TestRun<'a> {
 
     fn is_expected(&self, ended: &Saga<Bytes>) -> bool {
         let graph = &self.case.graph;
-        match (self.script.expected_end(graph), ended) {
-            (ExpectedEnd::Completed, Saga::Completed(_)) => true,
-            (ExpectedEnd::Compensated(step), Saga::Compensated { failed, .. }) => {
+        match self.script.expected_end(graph) {
+            ExpectedEnd::Completed => matches!(ended, Saga::Completed(_)),
+            ExpectedEnd::Compensated(step) => {
+                let Saga::Compensated { failed, .. } = ended else { return false };
                 failed.as_deref() == Some(step_name(graph, step))
             }
-            (
-                ExpectedEnd::Completed | ExpectedEnd::Compensated(_),
-                Saga::Completed(_)
-                | Saga::Compensated { .. }
-                | Saga::Stuck { .. }
-                | Saga::Abandoned,
-            ) => false,
         }
     }
 
@@ -422,19 +409,15 @@ impl<'a> TestRun<'a> {
         let graph = &self.case.graph;
         let unused = self.fault_rules.iter().find(|rule| rule.hits == 0);
         let unused = unused.map(|rule| format!("{} is requested", effect_name(graph, rule.effect)));
-        let crashes = matches!(self.script.fault, Fault::Crash { .. });
+        let crashes = self.script.crash_after().is_some();
         let early = (crashes && !self.has_crashed).then(|| "the log is as long".to_owned());
         let asked = |effect| self.profile.requests.iter().any(|(asked, _)| *asked == effect);
-        let single = match self.script.fault {
-            Fault::Twice(effect) if !asked(effect) => {
-                Some(format!("{} is requested", effect_name(graph, effect)))
-            }
-            Fault::None
-            | Fault::Twice(_)
-            | Fault::ReplyLost(_)
-            | Fault::Crash { .. }
-            | Fault::UndoRefused(_)
-            | Fault::UndoRepliesLost(_) => None,
+        let single = if let Fault::Twice(effect) = self.script.fault
+            && !asked(effect)
+        {
+            Some(format!("{} is requested", effect_name(graph, effect)))
+        } else {
+            None
         };
         let helped = self.script.stuck_step(graph).is_some() == self.has_retried;
         let unstuck = (!helped).then(|| "it gets stuck".to_owned());
@@ -449,17 +432,8 @@ impl<'a> TestRun<'a> {
     }
 
     fn broken(self, mismatch: Mismatch) -> Broken {
-        let record = match self.script.fault {
-            Fault::Crash { after, .. } => {
-                let mut log = self.ledger.log(self.id).iter();
-                log.find(|entry| entry.seq == after)
-            }
-            Fault::None
-            | Fault::Twice(_)
-            | Fault::ReplyLost(_)
-            | Fault::UndoRefused(_)
-            | Fault::UndoRepliesLost(_) => None,
-        };
+        let log = self.ledger.log(self.id);
+        let record = log.iter().find(|entry| Some(entry.seq) == self.script.crash_after());
         let graph = &self.case.graph;
         let record = record.map(|entry| EventLog::record_name(entry, graph)).unwrap_or_default();
         let run = self.script.name(graph, &record);
