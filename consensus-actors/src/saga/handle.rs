@@ -43,14 +43,14 @@ const REASON_BYTES_MAX: usize = 1 << 10;
 /// The sagas of a group, as this node accesses them. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct Sagas {
-    name: Arc<str>,
-    salts: Salts,
+    pub(super) name: Arc<str>,
+    pub(super) salts: Salts,
     pub(super) client: Client<SagaStore>,
-    coordinator: Addr<Coordinator>,
-    idle_epoch: Arc<IdleEpoch>,
-    definitions: Arc<Definitions>,
+    pub(super) coordinator: Addr<Coordinator>,
+    pub(super) idle_epoch: Arc<IdleEpoch>,
+    pub(super) definitions: Arc<Definitions>,
     /// Draws the ids of sagas.
-    platform: Arc<dyn Platform>,
+    pub(super) platform: Arc<dyn Platform>,
 }
 
 /// A saga that was started.
@@ -64,18 +64,6 @@ pub struct Run<S> {
 }
 
 impl Sagas {
-    pub(super) fn new(
-        name: Arc<str>,
-        salts: Salts,
-        client: Client<SagaStore>,
-        coordinator: Addr<Coordinator>,
-        idle_epoch: Arc<IdleEpoch>,
-        definitions: Arc<Definitions>,
-        platform: Arc<dyn Platform>,
-    ) -> Self {
-        Self { name, salts, client, coordinator, idle_epoch, definitions, platform }
-    }
-
     /// Starts a saga. When this returns, the saga is durable: it will be carried out or undone,
     /// even if the caller or this node stops.
     ///

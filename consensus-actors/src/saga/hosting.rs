@@ -130,15 +130,15 @@ impl IntoFuture for HostingSagas {
             };
             thread.spawn(DefinitionCheck::new(&context).run());
             let coordinator = Coordinator::launch(context, thread);
-            let sagas = Sagas::new(
-                Arc::clone(&name),
+            let sagas = Sagas {
+                name: Arc::clone(&name),
                 salts,
                 client,
                 coordinator,
-                Arc::clone(&common.idle_epoch),
+                idle_epoch: Arc::clone(&common.idle_epoch),
                 definitions,
-                Arc::clone(&surroundings.platform),
-            );
+                platform: Arc::clone(&surroundings.platform),
+            };
             // From here on, steps can run nested sagas. A step that tried it earlier has an unknown
             // outcome and is requested again.
             common.sagas.set(sagas.clone()).ok();

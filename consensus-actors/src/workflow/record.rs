@@ -98,7 +98,7 @@ pub(super) fn apply(run: &mut Option<Box<Record>>, command: Command, cx: &mut dy
     match (run.as_deref_mut(), command) {
         (_, Command::Start { input, origin }) => on_start(run, input, origin, cx),
         (Some(record), command) if record.is_open() => record.step(command, cx),
-        (_, Command::MarkCommitted { .. }) => refuse_late_transaction(),
+        (_, Command::MarkCommitted { .. }) => Err(Refusal::WrongPosition),
         // After the end, the timer marks the time for the deletion.
         (Some(Record { end: Some(_), .. }), Command::Wake {}) => {
             cx.delete_run();
@@ -155,10 +155,6 @@ fn origin_of_start(of_sender: Option<u64>, cx: &mut dyn RunCx) -> u64 {
 fn empty_history(id: HistoryId, input: Bytes, carried: Option<Carried>, cx: &dyn RunCx) -> History {
     let version = cx.group_version();
     History { id, version, input, began_at: cx.now(), entries: Vec::new(), carried }
-}
-
-fn refuse_late_transaction() -> Reply {
-    Err(Refusal::WrongPosition)
 }
 
 impl Record {
@@ -310,7 +306,7 @@ impl Record {
         let is_undecided =
             |attempts: &Attempts| !attempts.is_committed && attempts.supplied_result.is_none();
         let task = self.task_at(position).filter(|task| is_current && is_undecided(&task.attempts));
-        let Some(task) = task else { return refuse_late_transaction() };
+        let task = task.ok_or(Refusal::WrongPosition)?;
         task.attempts.is_committed = true;
         Ok(Receipt::Accepted)
     }

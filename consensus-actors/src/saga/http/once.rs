@@ -269,6 +269,6 @@ where
     type Future = Ready<Result<OnceService<S>, ()>>;
 
     fn new_transform(&self, service: S) -> Self::Future {
-        ready(Ok(OnceService::new(Rc::new(service), self.clone())))
+        ready(Ok(OnceService { service: Rc::new(service), once: self.clone() }))
     }
 }

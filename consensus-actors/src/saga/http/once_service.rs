@@ -34,8 +34,8 @@ const TOO_LARGE: &str = "the step was carried out, but its answer has more than 
 
 /// A service whose handlers [`Once`] guards.
 pub struct OnceService<S> {
-    service: Rc<S>,
-    once: Once,
+    pub(super) service: Rc<S>,
+    pub(super) once: Once,
 }
 
 /// A stored answer.
@@ -46,23 +46,9 @@ pub(super) struct StoredAnswer {
     pub(super) body: Bytes,
 }
 
-/// The result of a handler.
-enum HandlerResult {
-    /// A final answer. It is stored before it is sent.
-    Final(Answer, ServiceResponse<BoxBody>),
-    /// An answer that is not final and not stored.
-    NotFinal(ServiceResponse<BoxBody>),
-}
-
 impl<S> std::fmt::Debug for OnceService<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "OnceService({:?})", self.once)
-    }
-}
-
-impl<S> OnceService<S> {
-    pub(super) fn new(service: Rc<S>, once: Once) -> Self {
-        Self { service, once }
     }
 }
 
@@ -134,33 +120,30 @@ where
     let result = timeout_at(until, running).await.unwrap_or_else(|_| {
         Err(ErrorServiceUnavailable("the handler exceeded the time limit of `Once::limit`"))
     });
-    match result {
-        Ok(HandlerResult::Final(answer, response)) => {
-            if once.finish(of, runner, Some(answer)).await? {
-                return Ok(response);
-            }
-            let (request, _) = response.into_parts();
-            let refused = refusal(&request);
-            Ok(ServiceResponse::new(request, refused))
-        }
-        Ok(HandlerResult::NotFinal(response)) => {
-            once.finish(of, runner, None).await?;
-            Ok(response)
-        }
+    let (answer, response) = match result {
+        Ok(classified) => classified,
         Err(error) => {
             once.finish(of, runner, None).await?;
-            Err(error)
+            return Err(error);
         }
+    };
+    let is_final = answer.is_some();
+    let is_accepted = once.finish(of, runner, answer).await?;
+    if is_final && !is_accepted {
+        let (request, _) = response.into_parts();
+        let refused = refusal(&request);
+        return Ok(ServiceResponse::new(request, refused));
     }
+    Ok(response)
 }
 
-/// Decides which part of a response is stored.
+/// Returns the answer to store before a response is sent, if that is final, and the response.
 async fn classify<B: MessageBody + 'static>(
     response: ServiceResponse<B>,
-) -> Result<HandlerResult, ActixError> {
+) -> Result<(Option<Answer>, ServiceResponse<BoxBody>), ActixError> {
     let status = response.status();
     if !status.is_success() && status.as_u16() != REJECTED {
-        return Ok(HandlerResult::NotFinal(response.map_into_boxed_body()));
+        return Ok((None, response.map_into_boxed_body()));
     }
     let (request, response) = response.into_parts();
     let (head, body) = response.into_parts();
@@ -170,20 +153,16 @@ async fn classify<B: MessageBody + 'static>(
     let Ok(body) = to_bytes_limited(body, PAYLOAD_BYTES_MAX).await else {
         let kept = StoredAnswer::too_large();
         let answer = status.is_success().then(|| encode(&kept).map(Answer::Done)).transpose()?;
-        let response = ServiceResponse::new(request, kept.response());
-        return Ok(match answer {
-            Some(answer) => HandlerResult::Final(answer, response),
-            None => HandlerResult::NotFinal(response),
-        });
+        return Ok((answer, ServiceResponse::new(request, kept.response())));
     };
     let body = body.map_err(|error| ErrorInternalServerError(error.into().to_string()))?;
     let kept = encode(&StoredAnswer { status: status.as_u16(), content_type, body: body.clone() })?;
     let refusal = super::read_answer::<Rejected>(&body).is_ok();
     let response = ServiceResponse::new(request, head.set_body(body)).map_into_boxed_body();
     Ok(match (status.is_success(), refusal) {
-        (true, _) => HandlerResult::Final(Answer::Done(kept), response),
-        (false, true) => HandlerResult::Final(Answer::Rejected(kept), response),
-        (false, false) => HandlerResult::NotFinal(response),
+        (true, _) => (Some(Answer::Done(kept)), response),
+        (false, true) => (Some(Answer::Rejected(kept)), response),
+        (false, false) => (None, response),
     })
 }
 
