@@ -35,11 +35,9 @@ fn end_of_a_saga_is_reported_only_when_durable() {
                 assert!(place >= oldest);
                 latest = oldest.0.max(latest);
                 for before in (1..oldest.0).map(|number| SagaId(u128::from(number))) {
-                    let Answer::Row(Some(row)) = setup.store.answer(Query::Look(before)) else {
-                        panic!("{before:?} began")
-                    };
-                    let has_ended = matches!(row.standing, Standing::Ended(_));
-                    assert!(has_ended, "seed {seed}: {before:?} is {:?}", row.standing);
+                    let standing = setup.standing(before);
+                    let has_ended = matches!(standing, Standing::Ended(_));
+                    assert!(has_ended, "seed {seed}: {before:?} is {standing:?}");
                 }
                 asked.push(attempt);
             }

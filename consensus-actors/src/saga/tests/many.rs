@@ -1,10 +1,7 @@
 //! Many sagas at once: those that cannot go on, and those that can.
 
 use super::*;
-use crate::{
-    base::error::Error,
-    saga::store::{HELD_MAX, Row},
-};
+use crate::{base::error::Error, saga::store::HELD_MAX};
 
 /// A saga with a refused step and with a step that cannot be undone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,20 +54,6 @@ impl SagaDefinition for Foreign {
 
     fn undo<'a>(&'a self, _: StepId, _: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
         Box::pin(async { Undo::Unknown })
-    }
-}
-
-impl Setup {
-    fn standing(&self, saga: SagaId) -> Standing {
-        match self.store.answer(Query::Look(saga)) {
-            Answer::Row(Some(Row { standing, .. })) => standing,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// Runs an executor until it has nothing left to do.
-    fn finish(&mut self, executor: &mut ExecutorState) {
-        assert!(!self.run_executor(executor, NO_PAUSE).0);
     }
 }
 

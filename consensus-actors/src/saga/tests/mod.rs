@@ -222,6 +222,26 @@ impl Setup {
         self.runtime.block_on(registered.run(input, cx, call.output))
     }
 
+    /// Carries out requests, and passes their outcomes to the executor.
+    fn serve(&self, attempts: Vec<Attempt>, executor: &mut ExecutorState) {
+        for attempt in attempts {
+            let call = attempt.call.clone();
+            executor.handle_reply(&call, self.run(attempt), self.now);
+        }
+    }
+
+    fn standing(&self, saga: SagaId) -> Standing {
+        match self.store.answer(Query::Look(saga)) {
+            Answer::Row(Some(row)) => row.standing,
+            other => panic!("{saga:?}: {other:?}"),
+        }
+    }
+
+    /// Runs an executor until it has nothing left to do.
+    fn finish(&mut self, executor: &mut ExecutorState) {
+        assert!(!self.run_executor(executor, NO_PAUSE).0);
+    }
+
     /// Runs an executor for at most this number of writes. Returns whether it reached that number,
     /// and the requests that it was about to send.
     fn run_executor(
@@ -239,11 +259,7 @@ impl Setup {
                 if attempts.is_empty() && executor.due().is_none() {
                     return (false, attempts);
                 }
-                for attempt in attempts {
-                    let call = attempt.call.clone();
-                    let outcome = self.run(attempt);
-                    executor.handle_reply(&call, outcome, self.now);
-                }
+                self.serve(attempts, executor);
                 executor.tick(self.now);
                 continue;
             };
@@ -259,11 +275,7 @@ impl Setup {
             if done == writes && when == SuspendedBefore::Calls {
                 return (true, executor.take_attempts());
             }
-            for attempt in attempts {
-                let call = attempt.call.clone();
-                let outcome = self.run(attempt);
-                executor.handle_reply(&call, outcome, self.now);
-            }
+            self.serve(attempts, executor);
         }
     }
 }
@@ -294,10 +306,7 @@ fn suspended_executor_is_refused_after_it_was_replaced() {
             assert!(pause != NO_PAUSE || !is_paused);
             executors.push((is_paused, executor, attempts));
         }
-        let ending = match setup.store.answer(Query::Look(SAGA)) {
-            Answer::Row(Some(row)) => row.standing,
-            other => panic!("{other:?}"),
-        };
+        let ending = setup.standing(SAGA);
         let failed = Some("c".to_owned());
         let cause = "no".to_owned();
         let undone = Ending::Compensated { failed, cause };
@@ -356,11 +365,7 @@ fn late_news_do_not_restart_an_ended_saga() {
     while let Some(facts) = executor.next_write() {
         assert_eq!(setup.write(claimed.epoch, facts), Ok(()));
         executor.handle_written(setup.now);
-        for attempt in executor.take_attempts() {
-            let call = attempt.call.clone();
-            let outcome = setup.run(attempt);
-            executor.handle_reply(&call, outcome, setup.now);
-        }
+        setup.serve(executor.take_attempts(), &mut executor);
     }
     executor.handle_news(&late, setup.now);
     assert_eq!(executor.next_write(), None);
@@ -374,7 +379,7 @@ fn unregistered_saga_is_stuck() {
     let mut setup = Setup::new(false);
     assert_eq!(setup.begin(SAGA, false), Reply::Begun(Ok(())));
     let mut executor = setup.claim();
-    assert!(!setup.run_executor(&mut executor, NO_PAUSE).0);
+    setup.finish(&mut executor);
     let told = setup.news(&mut executor).told;
     assert!(matches!(&told[..], [(SAGA, Standing::Stuck(_))]), "{told:?}");
     for (order, refused) in [(Order::Retry(None), true), (Order::Abandon, false)] {
@@ -398,7 +403,7 @@ fn one_id_starts_one_saga() {
         assert_eq!(setup.begin(SAGA, false), Reply::Begun(Ok(())));
         assert_eq!(setup.begin(SAGA, true), Reply::Begun(Err(Refusal::Reused)));
         let mut executor = setup.claim();
-        assert!(!setup.run_executor(&mut executor, NO_PAUSE).0);
+        setup.finish(&mut executor);
     }
     assert_eq!(lock(&setup.purse).taken.values().sum::<u32>(), 3);
     let bytes = rmp_serde::to_vec_named(&setup.store).unwrap();
