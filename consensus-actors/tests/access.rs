@@ -21,7 +21,7 @@ use consensus_actors::{
 };
 use tempfile::TempDir;
 
-use crate::ports::free_address;
+use crate::{nodes::founder, ports::free_address};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String, events = u8, delete)]
@@ -318,14 +318,11 @@ async fn signed_requests_are_checked() {
     let keys = data.path().join("keys");
     generate_keys(&keys, 1..=4, &["shop"]).unwrap();
     let peers = [(); 4].map(|()| free_address());
-    let cluster = (1..)
-        .zip(&peers)
-        .fold(Node::builder().found_if_empty(), |builder, (id, at)| builder.peer(id, at));
     let mut nodes = Vec::new();
     let mut local = Vec::new();
     for id in 1..=4 {
-        let builder = cluster.clone().id(id).keys(&keys).protocol(Protocol::Pbft);
-        let node = builder.data(data.path().join(id.to_string())).start().unwrap();
+        let builder = founder(id, &peers, data.path());
+        let node = builder.keys(&keys).protocol(Protocol::Pbft).start().unwrap();
         node.authorize(|call| call.is_within("a/"));
         local.push(node.family::<Till>("tills").groups(1).await.unwrap());
         nodes.push(node);

@@ -7,7 +7,10 @@ use actix::{Addr, Recipient};
 use consensus_actors::prelude::*;
 use tempfile::TempDir;
 
-use crate::ports::free_port;
+use crate::{
+    nodes::{founder, start_alone, with_fast_elections},
+    ports::free_address,
+};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft)]
@@ -43,8 +46,7 @@ impl Counter {
 /// Starts a single node that hosts a counter.
 async fn single() -> (Node, CounterClient, TempDir) {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let node =
-        Node::builder().found_if_empty().data(data.path()).start().expect("a single node starts");
+    let node = start_alone(data.path());
     let hits = node.host::<Counter>("hits").await.expect("it hosts");
     (node, hits, data)
 }
@@ -122,7 +124,7 @@ async fn confirmed_commands_survive_a_restart() {
     let error = hits.add(1).await.expect_err("the node has stopped");
     assert_eq!(error.code(), Code::Stopping);
 
-    let node = Node::builder().found_if_empty().data(data.path()).start().expect("it starts again");
+    let node = start_alone(data.path());
     let hits = node.host::<Counter>("hits").await.expect("it hosts");
     assert_eq!(hits.get().await.expect("read"), 10);
     node.stop();
@@ -157,12 +159,8 @@ async fn key_applies_once() {
 #[actix::test]
 async fn no_majority_ends_at_the_deadline() {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let peer = |_| format!("127.0.0.1:{}", free_port());
-    let node = (1..=3)
-        .map(peer)
-        .zip(1..)
-        .fold(Node::builder().found_if_empty(), |builder, (address, id)| builder.peer(id, address));
-    let node = node.data(data.path()).start().expect("a node starts without its peers");
+    let peers = [(); 3].map(|()| free_address());
+    let node = founder(1, &peers, data.path()).start().expect("a node starts without its peers");
     let hits = node.host::<Counter>("hits").await.expect("hosting needs no leader");
     let error = hits.add(1).deadline("300ms").await.expect_err("nobody leads");
     assert_eq!((error.code(), error.outcome()), (Code::NoLeader, Outcome::NotApplied));
@@ -174,19 +172,8 @@ async fn no_majority_ends_at_the_deadline() {
 #[actix::test]
 async fn three_nodes_replicate() {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let peers: Vec<String> = (1..=3).map(|_| format!("127.0.0.1:{}", free_port())).collect();
-    let start = |id: u64| {
-        let builder = peers
-            .iter()
-            .zip(1..)
-            .fold(Node::builder().found_if_empty(), |b, (peer, id)| b.peer(id, peer));
-        let builder = builder
-            .id(id)
-            .data(data.path().join(id.to_string()))
-            .election_timeout(Duration::from_millis(300))
-            .heartbeat(Duration::from_millis(60));
-        builder.start().expect("a node starts")
-    };
+    let peers = [(); 3].map(|()| free_address());
+    let start = |id| with_fast_elections(founder(id, &peers, data.path())).start().unwrap();
     let nodes: Vec<Node> = (1..=3).map(start).collect();
     let mut clients = Vec::new();
     for node in &nodes {
@@ -215,8 +202,7 @@ async fn first_journal_file_is_ready_at_the_start() {
         let files = std::fs::read_dir(data.path().join("journal")).expect("the directory exists");
         files.map(|file| file.and_then(|entry| entry.metadata()).expect("a file").len()).collect()
     };
-    let node =
-        Node::builder().found_if_empty().data(data.path()).start().expect("a single node starts");
+    let node = start_alone(data.path());
     assert_eq!(lengths(), [16 << 20]);
     let hits = node.host::<Counter>("hits").await.expect("it hosts");
     assert_eq!(hits.add(1).await.expect("added"), 1);
@@ -230,8 +216,7 @@ async fn first_journal_file_is_ready_at_the_start() {
 async fn failed_journal_is_reported_without_a_log() {
     const DATA: &str = "FAILING_NODE_DATA";
     if let Some(data) = std::env::var_os(DATA).map(std::path::PathBuf::from) {
-        let node =
-            Node::builder().found_if_empty().data(&data).start().expect("a single node starts");
+        let node = start_alone(&data);
         std::fs::remove_dir_all(data.join("journal")).expect("the directory can be removed");
         let hits = node.host::<Counter>("hits").await.expect("it hosts");
         panic!("the process continues: {:?}", hits.add(1).await);

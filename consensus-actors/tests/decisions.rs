@@ -6,7 +6,7 @@ use std::cell::Cell;
 use consensus_actors::{Code, DecisionProtocol, MemoryCluster, Node, Outcome};
 use serde::{Deserialize, Serialize};
 
-use crate::ports::free_port;
+use crate::{nodes::founder, ports::free_address};
 
 /// Defines tests that run under both protocols.
 macro_rules! under_both {
@@ -102,17 +102,10 @@ async fn check_refusals(node: &Node) {
 // be chosen, and its error says so.
 fn without_a_majority_no_value_is_returned(protocol: DecisionProtocol) {
     let directory = tempfile::tempdir().unwrap();
-    let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
-    let start = |id: u64| {
-        let builder = Node::builder()
-            .found_if_empty()
-            .cluster("decisions")
-            .id(id)
-            .decisions_protocol(protocol);
-        let builder = (1..=3)
-            .zip(&ports)
-            .fold(builder, |builder, (peer, port)| builder.peer(peer, format!("127.0.0.1:{port}")));
-        builder.data(directory.path().join(id.to_string())).start().unwrap()
+    let addresses = [(); 3].map(|()| free_address());
+    let start = |id| {
+        let builder = founder(id, &addresses, directory.path()).cluster("decisions");
+        builder.decisions_protocol(protocol).start().unwrap()
     };
     let runtime = runtime();
     let first = start(1);

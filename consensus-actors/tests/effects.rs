@@ -13,7 +13,7 @@ use consensus_actors::{
 };
 use tokio::sync::mpsc;
 
-use crate::ports::free_address;
+use crate::{nodes::founder, ports::free_address};
 
 mod atomic;
 mod failures;
@@ -302,13 +302,7 @@ async fn singleton_follows_the_leader() {
 async fn remote_client_has_all_calls() {
     let data = tempfile::tempdir().unwrap();
     let addresses = [(); 3].map(|()| free_address());
-    let start = |id: u64| {
-        let node = (1..)
-            .zip(&addresses)
-            .fold(Node::builder().found_if_empty(), |builder, (id, at)| builder.peer(id, at));
-        node.id(id).data(data.path().join(id.to_string())).start().unwrap()
-    };
-    let nodes = [1, 2, 3].map(start);
+    let nodes = [1, 2, 3].map(|id| founder(id, &addresses, data.path()).start().unwrap());
     static IS_CLOSED: AtomicBool = AtomicBool::new(false);
     for node in &nodes {
         node.authorize(|call| {

@@ -18,6 +18,7 @@ mod macros;
 mod manual;
 mod memory;
 mod modelling;
+mod nodes;
 mod once;
 mod ports;
 #[cfg(feature = "postgres")]

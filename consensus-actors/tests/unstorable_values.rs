@@ -1,8 +1,10 @@
 //! A state that cannot be restored from a snapshot loses nothing, because the log is kept.
 
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 
 use consensus_actors::prelude::*;
+
+use crate::nodes::start_with_http;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft)]
@@ -46,15 +48,6 @@ impl Jobs {
     }
 }
 
-fn start(data: &Path) -> Node {
-    Node::builder()
-        .found_if_empty()
-        .data(data)
-        .http("127.0.0.1:0")
-        .start()
-        .expect("a single node starts")
-}
-
 /// Requests a snapshot, and returns the status of the response.
 async fn take_snapshot(node: &Node) -> u16 {
     let at = node.http().expect("it serves HTTP");
@@ -72,7 +65,7 @@ async fn take_snapshot(node: &Node) -> u16 {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_with_unstorable_values_is_not_lost() {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let node = start(data.path());
+    let node = start_with_http(data.path());
     let jobs = node.host::<Jobs>("jobs").await.expect("it hosts");
     for job in 0..20 {
         jobs.begin(job).await.expect("begun");
@@ -81,7 +74,7 @@ async fn state_with_unstorable_values_is_not_lost() {
     assert_eq!(take_snapshot(&node).await, 500, "it is refused");
     node.stop();
 
-    let node = start(data.path());
+    let node = start_with_http(data.path());
     let jobs = node.host::<Jobs>("jobs").await.expect("it hosts");
     assert_eq!(jobs.ended().await.expect("counted"), 20);
     for job in (1..20).step_by(2) {
@@ -90,7 +83,7 @@ async fn state_with_unstorable_values_is_not_lost() {
     assert_eq!(take_snapshot(&node).await, 200, "it is taken");
     node.stop();
 
-    let node = start(data.path());
+    let node = start_with_http(data.path());
     let jobs = node.host::<Jobs>("jobs").await.expect("it hosts");
     assert_eq!(jobs.ended().await.expect("counted"), 20);
     let result = jobs.result(3).await.expect("read");
@@ -103,7 +96,7 @@ async fn state_with_unstorable_values_is_not_lost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unstorable_arguments_and_answers_are_refused() {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let node = start(data.path());
+    let node = start_with_http(data.path());
     let jobs = node.host::<Jobs>("jobs").await.expect("it hosts");
     let refused = jobs.revise(1, Some(None)).await.expect_err("it reads back as `None`");
     assert_eq!((refused.code(), refused.outcome()), (Code::InvalidArgument, Outcome::NotApplied));

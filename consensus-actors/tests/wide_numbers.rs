@@ -4,6 +4,8 @@ use std::net::Ipv4Addr;
 
 use consensus_actors::{Code, prelude::*};
 
+use crate::nodes::{start_alone, start_with_http};
+
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String)]
 struct Vault {
@@ -34,8 +36,7 @@ impl Vault {
 async fn replies_in_json_keep_their_digits() {
     const WEI: &str = "25000000000000000001";
     let data = tempfile::tempdir().unwrap();
-    let builder = Node::builder().found_if_empty().data(data.path());
-    let node = builder.http("127.0.0.1:0").start().unwrap();
+    let node = start_with_http(data.path());
     node.family::<Vault>("vaults").await.unwrap().at("ada").wei().await.unwrap();
     let url = |path: &str| format!("http://{}/v1/{path}", node.http().unwrap());
     let get = |path| ureq::get(url(path)).call().unwrap().body_mut().read_to_string().unwrap();
@@ -61,7 +62,7 @@ async fn replies_in_json_keep_their_digits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overflow_fails_the_command() {
     let data = tempfile::tempdir().unwrap();
-    let node = Node::builder().found_if_empty().data(data.path()).start().unwrap();
+    let node = start_alone(data.path());
     let vault = node.family::<Vault>("vaults").await.unwrap().at("ada");
     vault.mint(u128::MAX).await.unwrap();
     assert_eq!(vault.mint(1).await.unwrap_err().code(), Code::Panicked);

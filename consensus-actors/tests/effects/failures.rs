@@ -10,6 +10,7 @@ use consensus_actors::{
 use serde_json::Value;
 
 use super::soon;
+use crate::nodes::{start_alone, start_with_http};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String)]
@@ -79,7 +80,7 @@ impl Book {
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_commands_are_undone_in_states_of_any_size() {
     let data = tempfile::tempdir().unwrap();
-    let node = Node::builder().found_if_empty().data(data.path()).start().unwrap();
+    let node = start_alone(data.path());
     for (name, storage) in [("memory", Storage::Memory), ("disk", Storage::Disk)] {
         let books = node.family::<Book>(name).storage(storage).await.unwrap();
         for accounts in [2, 5_000] {
@@ -102,8 +103,7 @@ async fn failed_commands_are_undone_in_states_of_any_size() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_timer_becomes_a_dead_letter() {
     let data = tempfile::tempdir().unwrap();
-    let builder = Node::builder().found_if_empty().data(data.path());
-    let node = builder.http("127.0.0.1:0").start().unwrap();
+    let node = start_with_http(data.path());
     let book = node.family::<Book>("books").await.unwrap().at("ada");
     book.open(2).await.unwrap();
     book.order(150).await.unwrap();
@@ -145,7 +145,7 @@ async fn rejected_step_is_undone_and_remembered() {
     };
     let rejected = Guarded::Rejected("not covered".to_owned());
     let data = tempfile::tempdir().unwrap();
-    let node = Node::builder().found_if_empty().data(data.path()).start().unwrap();
+    let node = start_alone(data.path());
     for (name, storage) in [("memory", Storage::Memory), ("disk", Storage::Disk)] {
         let books = node.family::<Book>(name).storage(storage).await.unwrap();
         for accounts in [2, 5_000] {

@@ -11,7 +11,7 @@ use consensus_actors::{Family, Sharding, prelude::*};
 use tokio::sync::mpsc;
 
 use super::{Account, Alarm, AlarmClient, HOUR, soon, splits::operate};
-use crate::ports::free_address;
+use crate::{nodes::founder, ports::free_address};
 
 /// Waits without yielding, so that the node cannot cancel the task.
 fn block_on<F: IntoFuture>(future: F) -> F::Output {
@@ -48,14 +48,10 @@ async fn change_all(alarm: &AlarmClient, bank: &Family<Account>) -> [Option<Code
 async fn paused_run_changes_nothing() {
     let data = tempfile::tempdir().unwrap();
     let addresses = [(); 3].map(|()| free_address());
-    let cluster = (1..)
-        .zip(&addresses)
-        .fold(Node::builder().found_if_empty(), |builder, (id, at)| builder.peer(id, at));
     let (report, mut reports) = mpsc::unbounded_channel();
     let mut hosted = Vec::new();
     for id in 1..=3 {
-        let builder = cluster.clone().id(id).http("127.0.0.1:0");
-        let node = builder.data(data.path().join(id.to_string())).start().unwrap();
+        let node = founder(id, &addresses, data.path()).http("127.0.0.1:0").start().unwrap();
         let alarm = node.host::<Alarm>("alarm").await.unwrap();
         let bank =
             node.family::<Account>("bank").groups(1).sharding(Sharding::Range).await.unwrap();

@@ -13,7 +13,7 @@ use std::{
 use consensus_actors::{Family, Sharding, effects::Events, prelude::*};
 
 use super::{Account, AccountClient, host, next, soon};
-use crate::ports::free_address;
+use crate::{nodes::founder, ports::free_address};
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -54,22 +54,14 @@ async fn read_round(
 
 async fn check(sharding: &str, is_remote: bool) {
     let data = tempfile::tempdir().unwrap();
-    let address = free_address();
+    let addresses = [free_address()];
     let file = data.path().join("settings.toml");
     std::fs::write(&file, format!("sharding = {sharding:?}")).unwrap();
-    let nodes = [Node::builder()
-        .found_if_empty()
-        .file(file)
-        .unwrap()
-        .id(1)
-        .peer(1, &address)
-        .http(free_address())
-        .data(data.path().join("1"))
-        .start()
-        .unwrap()];
+    let builder = founder(1, &addresses, data.path()).file(file).unwrap();
+    let nodes = [builder.http(free_address()).start().unwrap()];
     let mut bank = host(&nodes, 1).await.remove(0);
     if is_remote {
-        bank = AccountClient::connect([&address], "bank").family().await.unwrap();
+        bank = AccountClient::connect(&addresses, "bank").family().await.unwrap();
     }
     let pay = |name: u64| {
         bank.transaction()

@@ -28,6 +28,8 @@ use consensus_actors::{
 };
 use tokio::sync::Semaphore;
 
+use crate::nodes::with_fast_elections;
+
 /// The calls that the hotel has received.
 pub(crate) struct Hotel {
     /// How often the handler of a booking was started.
@@ -127,10 +129,7 @@ pub(crate) async fn start_service_if(guarded: bool, once: Once, hotel: &Arc<Hote
 
 /// Starts a single node with a group for requests.
 pub(crate) async fn start_node() -> (MemoryCluster, Once) {
-    let cluster = MemoryCluster::configured(1, |node| {
-        node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
-    });
-    let cluster = cluster.unwrap();
+    let cluster = MemoryCluster::configured(1, with_fast_elections).unwrap();
     let node: &Node = &cluster.nodes()[0];
     let once = Once::host(node, "requests").await.unwrap().limit(Duration::from_secs(60));
     // This waits until the group has a leader.

@@ -1,6 +1,6 @@
 //! Sagas whose steps call a service over HTTP.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
 use actix_web::{App, HttpServer, web};
 use consensus_actors::{
@@ -9,7 +9,10 @@ use consensus_actors::{
     saga::{Saga, SagaCx, StepOutcome, Undo, http::Once},
 };
 
-use crate::once::hotel::{Hotel, routes};
+use crate::{
+    nodes::with_fast_elections,
+    once::hotel::{Hotel, routes},
+};
 
 /// The address of the hotel.
 struct Hotels(SocketAddr);
@@ -78,10 +81,7 @@ async fn called(cx: &SagaCx, path: String) -> (u16, Vec<u8>) {
 // Method: a real server, whose middleware uses a group on the same nodes.
 #[actix_web::test]
 async fn sagas_are_atomic_at_an_http_service() {
-    let cluster = MemoryCluster::configured(3, |node| {
-        node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
-    });
-    let cluster = cluster.unwrap();
+    let cluster = MemoryCluster::configured(3, with_fast_elections).unwrap();
     let hotel = Arc::new(Hotel::default());
     let mut once = Vec::new();
     for node in cluster.nodes() {

@@ -1,21 +1,20 @@
 //! Two clusters with the same names, and one database.
 
-use std::{path::Path, process::Command, sync::Arc};
+use std::{process::Command, sync::Arc};
 
 use consensus_actors::{
-    Code, Node,
+    Code,
     transaction::{Participant as _, TransactionId},
 };
 
-use crate::postgres::{
-    bank::{Account, Ledger, prepare},
-    branches::branch,
-    server::Server,
+use crate::{
+    nodes::start_with_http,
+    postgres::{
+        bank::{Account, Ledger, prepare},
+        branches::branch,
+        server::Server,
+    },
 };
-
-fn start(data: &Path) -> Node {
-    Node::builder().found_if_empty().data(data).http("127.0.0.1:0").start().unwrap()
-}
 
 fn run_backup(arguments: &[&str]) {
     let output =
@@ -34,13 +33,13 @@ async fn database_refuses_a_stranger() {
     let [owner, stranger, restored, file] = ["owner", "stranger", "restored", "backup"]
         .map(|name| data.path().join(name).to_str().unwrap().to_owned());
     let assert_refused = async |directory: &str, reason: &str| {
-        let node = start(directory.as_ref());
+        let node = start_with_http(directory.as_ref());
         let error = ledger.connecting(&node, "ledger").await.unwrap_err();
         assert!(error.code() == Code::Config && error.message().contains(reason), "{error}");
         node.stop();
     };
 
-    let node = start(owner.as_ref());
+    let node = start_with_http(owner.as_ref());
     let rows = ledger.connecting(&node, "ledger").await.unwrap();
     let bank = node.family::<Account>("bank").groups(1).await.unwrap();
     bank.at("alice").add(1).await.unwrap().unwrap();
@@ -58,13 +57,13 @@ async fn database_refuses_a_stranger() {
     assert_refused(&stranger, "has left prepared transactions").await;
     assert_eq!(ledger.prepared().await.len(), 1);
 
-    let node = start(restored.as_ref());
+    let node = start_with_http(restored.as_ref());
     let rows = ledger.connecting(&node, "ledger").await.unwrap();
     assert_refused(&owner, "end that and its sessions").await;
     rows.get().abort(TransactionId(1)).await.unwrap();
     node.stop();
 
-    let node = start(stranger.as_ref());
+    let node = start_with_http(stranger.as_ref());
     ledger.connecting(&node, "ledger").await.unwrap();
     node.stop();
 

@@ -1,7 +1,5 @@
 //! Sagas whose steps use a PostgreSQL database.
 
-use std::time::Duration;
-
 use consensus_actors::{
     MemoryCluster,
     prelude::*,
@@ -9,7 +7,7 @@ use consensus_actors::{
 };
 use tokio_postgres::Transaction;
 
-use crate::postgres::database::TestDatabase;
+use crate::{nodes::with_fast_elections, postgres::database::TestDatabase};
 
 /// An order: goods are taken from the stock and then shipped, each by one SQL statement.
 #[derive(Clone, Serialize, Deserialize)]
@@ -86,10 +84,7 @@ async fn sagas_are_atomic_in_a_database() {
         )
         .await
         .unwrap();
-    let cluster = MemoryCluster::configured(3, |node| {
-        node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
-    });
-    let cluster = cluster.unwrap();
+    let cluster = MemoryCluster::configured(3, with_fast_elections).unwrap();
     let sagas = sagas(&cluster, &database).await;
     for n in 0..9 {
         let order = Order { goods: 2, refused: n % 3 == 2 };

@@ -16,7 +16,11 @@ use std::{
 use consensus_actors::{NodeBuilder, prelude::*};
 use tempfile::TempDir;
 
-use crate::{leadership, ports::free_address};
+use crate::{
+    leadership,
+    nodes::{founder, with_fast_elections},
+    ports::free_address,
+};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Counter {
@@ -128,18 +132,7 @@ mod elsewhere {
 }
 
 fn nodes(addresses: &[String], data: &TempDir) -> Vec<NodeBuilder> {
-    let builder = |id: u64| {
-        let builder = addresses
-            .iter()
-            .zip(1..)
-            .fold(Node::builder().found_if_empty(), |b, (at, id)| b.peer(id, at));
-        builder
-            .id(id)
-            .cluster("remote")
-            .data(data.path().join(id.to_string()))
-            .election_timeout(Duration::from_millis(300))
-            .heartbeat(Duration::from_millis(60))
-    };
+    let builder = |id| with_fast_elections(founder(id, addresses, data.path()).cluster("remote"));
     (1..=addresses.len() as u64).map(builder).collect()
 }
 

@@ -6,10 +6,11 @@ use consensus_actors::{Node, saga::Saga};
 use tempfile::TempDir;
 
 use crate::{
+    nodes::{founder, with_fast_elections},
     ports::free_address,
     sagas::{
         leadership::transfer_with_retries,
-        order::{PlaceOrder, Rare, Shop, with_fast_elections},
+        order::{PlaceOrder, Rare, Shop},
     },
 };
 
@@ -74,15 +75,8 @@ async fn unregistered_saga_does_not_stop_others() {
 
 pub(crate) fn nodes(data: &TempDir) -> Vec<Node> {
     let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let start = |id: u64| {
-        let builder = addresses
-            .iter()
-            .zip(1..)
-            .fold(Node::builder().found_if_empty(), |b, (at, id)| b.peer(id, at));
-        let builder = builder.id(id).cluster("shop").data(data.path().join(id.to_string()));
-        with_fast_elections(builder).start().unwrap()
-    };
-    (1..=3).map(start).collect()
+    let builder = |id| with_fast_elections(founder(id, &addresses, data.path()).cluster("shop"));
+    (1..=3).map(|id| builder(id).start().unwrap()).collect()
 }
 
 // Goal: if the node that carries out the sagas stops in the middle of their steps, another node

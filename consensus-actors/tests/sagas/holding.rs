@@ -13,7 +13,7 @@ use consensus_actors::{
 };
 use tokio::sync::{Barrier, Notify};
 
-use crate::sagas::order::with_fast_elections;
+use crate::nodes::with_fast_elections;
 
 /// An account that is read and written separately, as in an external service.
 #[derive(Default)]

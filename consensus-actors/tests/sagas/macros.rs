@@ -12,7 +12,7 @@ use consensus_actors::{
 };
 use tokio::sync::Barrier;
 
-use crate::sagas::order::with_fast_elections;
+use crate::nodes::with_fast_elections;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Hold {

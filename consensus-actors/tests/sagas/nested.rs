@@ -8,7 +8,10 @@ use consensus_actors::{
     saga::{LockKeys, Record, Saga, SagaCx, SagaId, Sagas, StepOutcome, Undo},
 };
 
-use crate::sagas::order::{Store, StoreClient, with_fast_elections};
+use crate::{
+    nodes::with_fast_elections,
+    sagas::order::{Store, StoreClient},
+};
 
 /// The participants of the steps.
 #[derive(Clone)]

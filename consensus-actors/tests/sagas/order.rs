@@ -18,6 +18,8 @@ use consensus_actors::{
     },
 };
 
+use crate::nodes::with_fast_elections;
+
 /// An amount from which sagas take and to which they put back. It counts how often they did.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 pub(crate) struct Store {
@@ -252,9 +254,4 @@ impl Shop {
     pub(crate) fn shipped(&self) -> u32 {
         self.services[0].shipped.load(Ordering::SeqCst)
     }
-}
-
-/// Shortens the elections of a node.
-pub(crate) fn with_fast_elections(node: NodeBuilder) -> NodeBuilder {
-    node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
 }

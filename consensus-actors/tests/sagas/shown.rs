@@ -7,7 +7,10 @@ use consensus_actors::{
     saga::{Now, Op, Saga, SagaId, Sagas, Shown, ShownStep, Stands},
 };
 
-use crate::sagas::order::{PlaceOrder, Shop, with_fast_elections};
+use crate::{
+    nodes::with_fast_elections,
+    sagas::order::{PlaceOrder, Shop},
+};
 
 /// Returns how often a step and its compensation were requested.
 fn attempts(shown: &Shown, step: &str) -> (u32, u32) {

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
+    nodes::{founder, with_fast_elections},
     ports::free_address,
-    sagas::order::{PlaceOrder, Shop, with_fast_elections},
+    sagas::order::{PlaceOrder, Shop},
 };
 
 fn get(at: SocketAddr, path: &str) -> (u16, Value) {
@@ -32,11 +33,7 @@ fn start_three_nodes() -> (TempDir, Vec<Node>) {
     let data = TempDir::new().unwrap();
     let peers = [(); 3].map(|()| free_address());
     let start = |id: u64| {
-        let node = peers
-            .iter()
-            .zip(1..)
-            .fold(Node::builder().found_if_empty(), |builder, (at, id)| builder.peer(id, at));
-        let node = node.id(id).data(data.path().join(id.to_string())).http("127.0.0.1:0");
+        let node = founder(id, &peers, data.path()).http("127.0.0.1:0");
         with_fast_elections(node).start().unwrap()
     };
     let nodes = (1..=3).map(start).collect();

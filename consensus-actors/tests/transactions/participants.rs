@@ -16,6 +16,7 @@ use consensus_actors::{
 use tempfile::TempDir;
 
 use crate::{
+    nodes::{founder, with_fast_elections},
     ports::free_address,
     transactions::bank::{Account, Bank},
 };
@@ -136,13 +137,7 @@ async fn start_nodes(data: &TempDir) -> Vec<(Node, Family<Account>)> {
     let peers = [(); 3].map(|()| free_address());
     let mut nodes = Vec::new();
     for id in 1..=3 {
-        let node = peers
-            .iter()
-            .zip(1..)
-            .fold(Node::builder().found_if_empty(), |builder, (at, id)| builder.peer(id, at));
-        let node = node.id(id).data(data.path().join(id.to_string()));
-        let node = node.election_timeout(Duration::from_millis(300));
-        let node = node.heartbeat(Duration::from_millis(60)).start().unwrap();
+        let node = with_fast_elections(founder(id, &peers, data.path())).start().unwrap();
         let bank = node.family::<Account>("bank").groups(2).await.unwrap();
         nodes.push((node, bank));
     }
