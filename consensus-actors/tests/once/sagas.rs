@@ -12,6 +12,7 @@ use consensus_actors::{
 use crate::{
     nodes::with_fast_elections,
     once::hotel::{Hotel, routes},
+    sagas::undone,
 };
 
 /// The address of the hotel.
@@ -103,10 +104,6 @@ async fn sagas_are_atomic_at_an_http_service() {
         sagas.push(hosting.await.unwrap());
     }
     let travel = |room: &str, confirmed| Travel { room: room.to_owned(), confirmed };
-    let undone = |failed: &str, cause: &str| Saga::Compensated {
-        failed: Some(failed.to_owned()),
-        cause: cause.to_owned(),
-    };
     for (travel, end) in [
         (travel("any", true), Saga::Completed("room 1".to_owned())),
         (travel("any", false), undone("confirm", "no visa")),

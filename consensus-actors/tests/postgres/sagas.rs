@@ -7,7 +7,7 @@ use consensus_actors::{
 };
 use tokio_postgres::Transaction;
 
-use crate::{nodes::with_fast_elections, postgres::database::TestDatabase};
+use crate::{nodes::with_fast_elections, postgres::database::TestDatabase, sagas::undone};
 
 /// An order: goods are taken from the stock and then shipped, each by one SQL statement.
 #[derive(Clone, Serialize, Deserialize)]
@@ -90,19 +90,13 @@ async fn sagas_are_atomic_in_a_database() {
         let order = Order { goods: 2, refused: n % 3 == 2 };
         let told = sagas[n % 3].start(order).await.unwrap().wait().await.unwrap();
         match n {
-            2 | 5 | 8 => {
-                let failed = Some("ship".to_owned());
-                let cause = "no lorry".to_owned();
-                assert_eq!(told, Saga::Compensated { failed, cause });
-            }
+            2 | 5 | 8 => assert_eq!(told, undone("ship", "no lorry")),
             _ => assert_eq!(told, Saga::Completed("shipped".to_owned())),
         }
     }
     let order = Order { goods: 4, refused: false };
     let told = sagas[0].start(order).await.unwrap().wait().await.unwrap();
-    let failed = Some("take".to_owned());
-    let cause = "not enough in stock".to_owned();
-    assert_eq!(told, Saga::Compensated { failed, cause });
+    assert_eq!(told, undone("take", "not enough in stock"));
     let row = client.query_one("SELECT count, shipped, returned FROM stock", &[]).await.unwrap();
     assert_eq!((row.get(0), row.get(1), row.get(2)), (3_i64, 6_i64, 3_i64));
 }

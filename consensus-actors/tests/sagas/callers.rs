@@ -2,21 +2,17 @@
 
 use std::time::Duration;
 
-use consensus_actors::saga::Saga;
 use tempfile::TempDir;
 
 use crate::sagas::{
     handover::nodes,
     leadership::transfer_with_retries,
     order::{PlaceOrder, Shop},
+    undone,
 };
 
 fn refused() -> PlaceOrder {
     PlaceOrder { goods: 1, money: 2, lasts: 100, refused: true, ..PlaceOrder::default() }
-}
-
-fn undone() -> Saga<String> {
-    Saga::Compensated { failed: Some("ship".to_owned()), cause: "no lorry".to_owned() }
 }
 
 // Goal: compensations run although no caller waits for the saga. One caller drops its `Run` at
@@ -42,7 +38,8 @@ async fn saga_is_undone_without_its_caller() {
     assert_eq!(shop.totals().await, ((8, 2, 0), (6, 2, 0)), "both are in the middle");
     shop.services[0].healed.store(1, std::sync::atomic::Ordering::SeqCst);
     for id in [dropped, aborted] {
-        assert_eq!(shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap(), undone());
+        let told = shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap();
+        assert_eq!(told, undone("ship", "no lorry"));
     }
     assert_eq!(shop.totals().await, ((10, 2, 2), (10, 2, 2)));
 }
@@ -68,7 +65,8 @@ fn saga_is_undone_without_its_node() {
         });
         nodes[2].stop();
         runtime.block_on(async {
-            assert_eq!(shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap(), undone());
+            let told = shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap();
+            assert_eq!(told, undone("ship", "no lorry"));
             let goods = shop.services[0].goods.totals().await.unwrap();
             let money = shop.services[0].money.totals().await.unwrap();
             assert_eq!((goods, money), ((10, 1, 1), (10, 1, 1)));

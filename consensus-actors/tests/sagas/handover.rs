@@ -11,6 +11,7 @@ use crate::{
     sagas::{
         leadership::transfer_with_retries,
         order::{PlaceOrder, Rare, Shop},
+        undone,
     },
 };
 
@@ -38,9 +39,7 @@ async fn sagas_continue_after_transfers() {
     }
     for order in orders {
         let (refused, told) = order.await.unwrap();
-        let failed = Some("ship".to_owned());
-        let cause = "no lorry".to_owned();
-        let undone = Saga::Compensated { failed, cause };
+        let undone = undone("ship", "no lorry");
         assert_eq!(told, if refused { undone } else { Saga::Completed("1 for 2".to_owned()) });
     }
     assert_eq!(shop.totals().await, ((960, 60, 20), (920, 60, 20)));
@@ -106,9 +105,7 @@ fn another_node_continues_when_one_stops() {
     runtime.block_on(async {
         for (refused, id) in runs {
             let told = shop.sagas[1].run::<PlaceOrder>(id).wait().await.unwrap();
-            let failed = Some("ship".to_owned());
-            let cause = "no lorry".to_owned();
-            let undone = Saga::Compensated { failed, cause };
+            let undone = undone("ship", "no lorry");
             assert_eq!(told, if refused { undone } else { Saga::Completed("1 for 2".to_owned()) });
         }
         assert_eq!(shop.totals().await, ((92, 12, 4), (84, 12, 4)));

@@ -12,7 +12,7 @@ use consensus_actors::{
 };
 use tokio::sync::Barrier;
 
-use crate::nodes::with_fast_elections;
+use crate::{nodes::with_fast_elections, sagas::undone};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Hold {
@@ -162,15 +162,11 @@ async fn macro_saga_is_carried_out() {
 async fn macro_saga_is_undone() {
     let (_cluster, sagas, notes) = open().await;
     let told = ended(&sagas, Order { goods: 2, broke: true, stranded: false }).await;
-    let failed = Some("charge".to_owned());
-    let cause = "refused: no money".to_owned();
-    assert_eq!(told, Saga::Compensated { failed, cause });
+    assert_eq!(told, undone("charge", "refused: no money"));
     assert_eq!(notes.take(), ["release Some(Hold { goods: 2 }) \"2 goods\""]);
 
     let told = ended(&sagas, Order { goods: 2, broke: false, stranded: true }).await;
-    let failed = Some("ship".to_owned());
-    let cause = "refused: no lorry".to_owned();
-    assert_eq!(told, Saga::Compensated { failed, cause });
+    assert_eq!(told, undone("ship", "refused: no lorry"));
     let mut asked = notes.take();
     asked.sort_unstable();
     let expected = [

@@ -10,7 +10,10 @@ use consensus_actors::{
 
 use crate::{
     nodes::with_fast_elections,
-    sagas::order::{Store, StoreClient},
+    sagas::{
+        order::{Store, StoreClient},
+        undone,
+    },
 };
 
 /// The participants of the steps.
@@ -174,9 +177,7 @@ async fn saga_runs_as_a_step() {
 async fn completed_nested_saga_is_undone_with_its_parent() {
     let agency = Agency::open().await;
     let told = agency.travel(Journey { refused: true, ..journey(booking(2, 3)) }).await;
-    let failed = Some("confirm".to_owned());
-    let cause = "no visa".to_owned();
-    assert_eq!(told, Saga::Compensated { failed, cause });
+    assert_eq!(told, undone("confirm", "no visa"));
     assert_eq!(agency.totals().await, ((100, 1, 1), (100, 1, 1)));
 
     let told = agency.travel(journey(booking(2, 300))).await;
@@ -227,9 +228,7 @@ async fn each_step_starts_one_saga() {
     }
     for journey in journeys {
         let (refused, told) = journey.await.unwrap();
-        let failed = Some("confirm".to_owned());
-        let cause = "no visa".to_owned();
-        let undone = Saga::Compensated { failed, cause };
+        let undone = undone("confirm", "no visa");
         assert_eq!(told, if refused { undone } else { Saga::Completed(2) });
     }
     assert_eq!(agency.totals().await, ((80, 30, 10), (60, 30, 10)));

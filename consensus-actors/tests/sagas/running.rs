@@ -2,7 +2,10 @@
 
 use consensus_actors::{Code, Protocol, saga::Saga};
 
-use crate::sagas::order::{PlaceOrder, Shop};
+use crate::sagas::{
+    order::{PlaceOrder, Shop},
+    undone,
+};
 
 // Goal: a saga that is started on any node is carried out once, and its caller gets the output of
 // the last step, under each protocol for crash faults.
@@ -47,14 +50,10 @@ async fn rejected_step_undoes_the_others() {
     let shop = Shop::open(10, 10).await;
     let order = PlaceOrder { goods: 3, money: 11, ..PlaceOrder::default() };
     let told = shop.sagas[0].start(order).await.unwrap().wait().await.unwrap();
-    let failed = Some("money".to_owned());
-    let cause = "only 10 left".to_owned();
-    assert_eq!(told, Saga::Compensated { failed, cause });
+    assert_eq!(told, undone("money", "only 10 left"));
     let order = PlaceOrder { goods: 3, money: 3, refused: true, ..PlaceOrder::default() };
     let told = shop.sagas[1].start(order).await.unwrap().wait().await.unwrap();
-    let failed = Some("ship".to_owned());
-    let cause = "no lorry".to_owned();
-    assert_eq!(told, Saga::Compensated { failed, cause });
+    assert_eq!(told, undone("ship", "no lorry"));
     assert_eq!(shop.totals().await, ((10, 2, 2), (10, 1, 1)));
 }
 
