@@ -6,30 +6,35 @@ use actix_web::{http::StatusCode, rt::System};
 use consensus_actors::saga::{Op, http::Once};
 use tokio::time::{Instant, timeout};
 
-use crate::once::hotel::{Hotel, REFUSED, request, room, start_node, start_service};
+use crate::once::hotel::{
+    Hotel, REFUSED, TestService, request, room, start, start_node, start_service,
+};
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
+
+/// Requests the step until it is not refused.
+async fn book_until_admitted(app: &TestService, how: &str) -> (StatusCode, String) {
+    let asked = async {
+        loop {
+            let told = app.book(how, request(Op::Action)).await;
+            if told.0 != REFUSED {
+                break told;
+            }
+        }
+    };
+    timeout(TIME_LIMIT, asked).await.unwrap()
+}
 
 // Goal: an answer that is not final is not stored, and the handler runs again. It also runs again
 // after a panic.
 #[actix_web::test]
 async fn answer_that_is_not_final_is_not_stored() {
     for how in ["broken", "panics"] {
-        let (_cluster, once) = start_node().await;
-        let hotel = Arc::new(Hotel::default());
-        let app = start_service(once, &hotel).await;
+        let (_cluster, hotel, app) = start().await;
         let (status, _) = app.book(how, request(Op::Action)).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
         // After a panic, the request is released in the background.
-        let asked = async {
-            loop {
-                let told = app.book(how, request(Op::Action)).await;
-                if told.0 != REFUSED {
-                    break told;
-                }
-            }
-        };
-        assert_eq!(timeout(TIME_LIMIT, asked).await.unwrap(), room(2), "{how}");
+        assert_eq!(book_until_admitted(&app, how).await, room(2), "{how}");
         assert_eq!(app.book(how, request(Op::Action)).await, room(2), "{how}");
         assert_eq!(hotel.begun(), 2);
     }
@@ -39,9 +44,7 @@ async fn answer_that_is_not_final_is_not_stored() {
 // unknown.
 #[actix_web::test]
 async fn failed_step_is_undone() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     let (status, _) = app.book("broken", request(Op::Action)).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(app.cancel().await.0, StatusCode::OK);
@@ -53,9 +56,7 @@ async fn failed_step_is_undone() {
 // once, each request gets the same error, and the step can be undone.
 #[actix_web::test]
 async fn too_large_answer_is_reported() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     for _ in 0..2 {
         let (status, text) = app.book("large", request(Op::Action)).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
@@ -138,23 +139,13 @@ async fn request_of_a_stopped_service_is_taken_over() {
 // closed.
 #[actix_web::test]
 async fn handler_continues_when_its_caller_stops_waiting() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     tokio::select! {
         told = app.book("slow", request(Op::Action)) => panic!("{told:?}"),
         reached = hotel.reached.acquire() => reached.unwrap().forget(),
     }
     assert_eq!(app.book("any", request(Op::Action)).await.0, REFUSED, "it is under way");
     hotel.gate.add_permits(1);
-    let asked = async {
-        loop {
-            let told = app.book("any", request(Op::Action)).await;
-            if told.0 != REFUSED {
-                break told;
-            }
-        }
-    };
-    assert_eq!(timeout(TIME_LIMIT, asked).await.unwrap(), room(1));
+    assert_eq!(book_until_admitted(&app, "any").await, room(1));
     assert_eq!(hotel.begun(), 1);
 }

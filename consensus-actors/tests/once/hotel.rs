@@ -137,6 +137,14 @@ pub(crate) async fn start_node() -> (MemoryCluster, Once) {
     (cluster, once)
 }
 
+/// Starts such a node, and a new hotel behind its `Once`.
+pub(crate) async fn start() -> (MemoryCluster, Arc<Hotel>, TestService) {
+    let (cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
+    let app = start_service(once, &hotel).await;
+    (cluster, hotel, app)
+}
+
 /// Returns a request for the first step of a saga, from the first executor.
 pub(crate) fn request(op: Op) -> Request {
     let key = EffectKey { saga: SagaId(7), step: StepId(0), op, round: 0 };

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use consensus_actors::saga::{Age, EffectKey, Epoch, Op, Place, Request, SagaId};
 
 use crate::once::hotel::{
-    Hotel, REFUSED, headers, request, room, start_node, start_service, start_service_if,
+    Hotel, REFUSED, headers, request, room, start, start_node, start_service, start_service_if,
 };
 
 // Goal: a repeated request gets the status and body of the first answer, and the handler runs once.
@@ -48,9 +48,7 @@ async fn without_once_a_handler_runs_twice() {
 // refused. Afterwards they get the same answer.
 #[actix_web::test]
 async fn concurrent_requests_are_carried_out_once() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     let others = async {
         hotel.reached.acquire().await.unwrap().forget();
         for _ in 0..3 {
@@ -70,9 +68,7 @@ async fn concurrent_requests_are_carried_out_once() {
 // then on.
 #[actix_web::test]
 async fn compensation_before_its_step_does_nothing() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     for _ in 0..2 {
         assert_eq!(app.cancel().await, (StatusCode::OK, "null".to_owned()));
         assert_eq!(app.book("any", request(Op::Action)).await.0, REFUSED);
@@ -84,9 +80,7 @@ async fn compensation_before_its_step_does_nothing() {
 // not a refusal.
 #[actix_web::test]
 async fn a_refusal_is_kept() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     for how in ["rejected", "any"] {
         let told = app.book(how, request(Op::Action)).await;
         assert_eq!(told, (StatusCode::CONFLICT, "{\"rejected\":\"no room\"}".to_owned()));
@@ -103,9 +97,7 @@ async fn a_refusal_is_kept() {
 // Goal: requests of a replaced executor are refused after a request of the next one has arrived.
 #[actix_web::test]
 async fn replaced_executor_is_refused() {
-    let (_cluster, once) = start_node().await;
-    let hotel = Arc::new(Hotel::default());
-    let app = start_service(once, &hotel).await;
+    let (_cluster, hotel, app) = start().await;
     let next = Request { epoch: Epoch(4), ..request(Op::Action) };
     assert_eq!(app.book("any", next).await, room(1));
     let mut former = request(Op::Action);
