@@ -4,7 +4,7 @@ use consensus_actors::{
     __private::check_merge_laws, MemoryCluster, Protocol, eventual::*, prelude::*,
 };
 
-use crate::ports::free_address;
+use crate::{features::Tally, ports::free_address};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Deterministic)]
 struct Highest(u32);
@@ -130,26 +130,6 @@ async fn the_protocol_is_a_choice() {
         assert_eq!(refused, (protocol == Protocol::Raft).then_some(Code::WrongProtocol));
         let refused = visits[0].forget().await.err().map(|error| error.code());
         assert_eq!(refused, (protocol == Protocol::Eventual).then_some(Code::FieldReplaced));
-    }
-}
-
-#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(merge, keyed = String)]
-struct Tally {
-    count: Counter,
-}
-
-#[replicated]
-impl Tally {
-    #[command]
-    fn add(&mut self, cx: &mut Cx) {
-        self.count.add(cx, 1);
-    }
-
-    #[query]
-    #[index]
-    fn count(&self) -> i64 {
-        self.count.value()
     }
 }
 

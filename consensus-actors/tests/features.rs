@@ -53,11 +53,11 @@ type Result<T = ()> = std::result::Result<T, Failure>;
 /// A state that every protocol can replicate.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(merge, keyed = String)]
-struct Tally {
+pub(crate) struct Tally {
     count: Counter,
 }
 
-#[replicated]
+#[replicated(pub(crate))]
 impl Tally {
     #[command]
     fn add(&mut self, cx: &mut Cx) -> i64 {

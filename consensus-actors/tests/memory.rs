@@ -3,11 +3,11 @@
 use consensus_actors::{Code, MemoryCluster, NodeBuilder, Placement, Protocol, prelude::*};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-struct Counter {
+pub(crate) struct Counter {
     value: i64,
 }
 
-#[replicated]
+#[replicated(pub(crate))]
 impl Counter {
     #[command]
     fn add(&mut self, by: i64) -> i64 {

@@ -197,29 +197,18 @@ struct Grown {
 impl Grown {
     #[command]
     fn fill(&mut self, by: u32) {
-        let skipped = by;
-        let r#type = vec![by];
-        let alias = by;
-        let asymmetric = by;
-        let written = by;
-        let needed = by;
-        let new_one = by;
-        let seven = by;
-        let option = Some(by);
-        let renamed = by;
-        let old = by;
         *self = Self {
-            old,
-            new_one,
-            seven,
-            option,
-            renamed,
-            r#type,
-            alias,
-            asymmetric,
-            skipped,
-            written,
-            needed,
+            old: by,
+            new_one: by,
+            seven: by,
+            option: Some(by),
+            renamed: by,
+            r#type: vec![by],
+            alias: by,
+            asymmetric: by,
+            skipped: by,
+            written: by,
+            needed: by,
         };
     }
 }

@@ -18,28 +18,10 @@ use tempfile::TempDir;
 
 use crate::{
     leadership,
+    memory::{Counter, CounterClient},
     nodes::{founder, with_fast_elections},
     ports::free_address,
 };
-
-#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-struct Counter {
-    value: i64,
-}
-
-#[replicated]
-impl Counter {
-    #[command]
-    fn add(&mut self, by: i64) -> i64 {
-        self.value += by;
-        self.value
-    }
-
-    #[query]
-    fn get(&self) -> i64 {
-        self.value
-    }
-}
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Note {
