@@ -12,16 +12,16 @@ use crate::{nodes::founder, ports::free_address};
 macro_rules! under_both {
     ($($test:ident),+ $(,)?) => {
         mod by_paxos {
-            $(#[test]
-            fn $test() {
-                super::$test(consensus_actors::DecisionProtocol::Paxos);
+            $(#[tokio::test(flavor = "multi_thread")]
+            async fn $test() {
+                super::$test(consensus_actors::DecisionProtocol::Paxos).await;
             })+
         }
 
         mod by_fast_paxos {
-            $(#[test]
-            fn $test() {
-                super::$test(consensus_actors::DecisionProtocol::FastPaxos);
+            $(#[tokio::test(flavor = "multi_thread")]
+            async fn $test() {
+                super::$test(consensus_actors::DecisionProtocol::FastPaxos).await;
             })+
         }
     };
@@ -29,10 +29,6 @@ macro_rules! under_both {
 
 under_both! {
     all_nodes_get_the_same_value, refusals_say_why, without_a_majority_no_value_is_returned
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Runtime::new().unwrap()
 }
 
 fn cluster(nodes: u64, protocol: DecisionProtocol) -> MemoryCluster {
@@ -51,12 +47,9 @@ fn layout(shards: u32) -> Layout {
 
 // Goal: all proposers get the same chosen value, however many propose at the same time, and it is
 // one of the proposals. A caller that only reads gets it too, and gets nothing before the decision.
-fn all_nodes_get_the_same_value(protocol: DecisionProtocol) {
+async fn all_nodes_get_the_same_value(protocol: DecisionProtocol) {
     let cluster = cluster(3, protocol);
-    runtime().block_on(decide_on_all_nodes(cluster.nodes()));
-}
-
-async fn decide_on_all_nodes(nodes: &[Node]) {
+    let nodes = cluster.nodes();
     assert_eq!(nodes[1].decided::<Layout>("layout").await.unwrap(), None);
     let proposals: Vec<Layout> = (1..=12).map(layout).collect();
     let calls = proposals.iter().zip(nodes.iter().cycle()).map(|(proposal, node)| {
@@ -78,12 +71,9 @@ async fn decide_on_all_nodes(nodes: &[Node]) {
 }
 
 // Goal: an invalid call is refused with a code that gives the reason, and decides nothing.
-fn refusals_say_why(protocol: DecisionProtocol) {
+async fn refusals_say_why(protocol: DecisionProtocol) {
     let cluster = cluster(1, protocol);
-    runtime().block_on(check_refusals(&cluster.nodes()[0]));
-}
-
-async fn check_refusals(node: &Node) {
+    let node = &cluster.nodes()[0];
     let code = |error: consensus_actors::Error| error.code();
     assert_eq!(node.decide("", &1).await.map_err(code), Err(Code::InvalidArgument));
     let long = "x".repeat(2 << 20);
@@ -100,32 +90,25 @@ async fn check_refusals(node: &Node) {
 
 // Goal: without a majority no caller gets a value. The value of a proposer that gave up may still
 // be chosen, and its error says so.
-fn without_a_majority_no_value_is_returned(protocol: DecisionProtocol) {
+async fn without_a_majority_no_value_is_returned(protocol: DecisionProtocol) {
     let directory = tempfile::tempdir().unwrap();
     let addresses = [(); 3].map(|()| free_address());
     let start = |id| {
         let builder = founder(id, &addresses, directory.path()).cluster("decisions");
         builder.decisions_protocol(protocol).start().unwrap()
     };
-    let runtime = runtime();
     let first = start(1);
-    let error = runtime
-        .block_on(async { first.decide("color", &"red".to_owned()).deadline("300ms").await });
-    let error = error.unwrap_err();
+    let error = first.decide("color", &"red".to_owned()).deadline("300ms").await.unwrap_err();
     assert_eq!((error.code(), error.outcome()), (Code::Deadline, Outcome::Unknown));
     let second = start(2);
-    let chosen = runtime.block_on(async {
-        second.decide("color", &"blue".to_owned()).deadline("20s").await.unwrap()
-    });
-    let known =
-        runtime.block_on(async { first.decided::<String>("color").deadline("20s").await.unwrap() });
+    let chosen = second.decide("color", &"blue".to_owned()).deadline("20s").await.unwrap();
+    let known = first.decided::<String>("color").deadline("20s").await.unwrap();
     assert_eq!(known.as_ref(), Some(&chosen));
     // The decision survives a restart of the processes.
     first.stop();
     second.stop();
     let (second, third) = (start(2), start(3));
-    let known = runtime
-        .block_on(async { second.decided::<String>("color").deadline("20s").await.unwrap() });
+    let known = second.decided::<String>("color").deadline("20s").await.unwrap();
     assert_eq!(known, Some(chosen));
     // The nodes must stop before their data is deleted.
     second.stop();
@@ -160,8 +143,8 @@ async fn different_protocols_are_reported() {
 // Goal: a node refuses to start if its data has decisions of the other protocol, and the error says
 // what to set. With that setting the decisions are still there. A node without decisions may change
 // its protocol.
-#[test]
-fn data_of_the_other_protocol_is_refused() {
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_the_other_protocol_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let start = |protocol: DecisionProtocol| {
         let builder = Node::builder().found_if_empty().cluster("decisions").data(directory.path());
@@ -170,7 +153,7 @@ fn data_of_the_other_protocol_is_refused() {
     let [paxos, fast] = DecisionProtocol::ALL;
     start(paxos).unwrap().stop();
     let node = start(fast).unwrap();
-    assert_eq!(runtime().block_on(async { node.decide("color", &7).await.unwrap() }), 7);
+    assert_eq!(node.decide("color", &7).await.unwrap(), 7);
     node.stop();
     let error = start(paxos).unwrap_err();
     assert_eq!(error.code(), Code::Config);
@@ -178,7 +161,7 @@ fn data_of_the_other_protocol_is_refused() {
                 `decisions.protocol` to fast_paxos";
     assert!(error.message().contains(told), "{error}");
     let node = start(fast).unwrap();
-    let known = runtime().block_on(async { node.decided::<u32>("color").await.unwrap() });
+    let known = node.decided::<u32>("color").await.unwrap();
     assert_eq!(known, Some(7));
     node.stop();
 }
