@@ -10,7 +10,7 @@ use super::{
     operator::Action,
     plan::Plan,
     program::{FAMILIES, Page},
-    rest::{await_end_of_work, await_service, eventually, within},
+    rest::{await_end_of_work, await_service, served, within},
     service::{Host, Service, Setup, node_id},
     sessions::keep_token,
 };
@@ -102,8 +102,8 @@ pub(super) async fn check_later_write_wins(service: &Service) {
     service.machines.network.heal();
     for (editor, _) in editors {
         let page = last_pages.at(name_of(editor));
-        let read = async || page.editor().read(Level::All).await.map_err(|error| error.to_string());
-        let winner = eventually("a read of all replicas", read).await;
+        let read = async || page.editor().read(Level::All).await;
+        let winner = served("a read of all replicas", read).await;
         assert_eq!(winner, Some(last_editor), "an earlier write wins, although clocks are right");
     }
 }

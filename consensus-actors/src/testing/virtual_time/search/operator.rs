@@ -15,7 +15,7 @@ use super::{
     observer::await_hand_over,
     owners::{approve_everywhere, can_take_new_key, finish_approvals, is_latest_in_force},
     program::{FAMILIES, LEDGER},
-    rest::{await_service, eventually},
+    rest::{await_service, eventually, served},
     service::{Host, Service, Setup, node_id},
     successes::{Incoming, check_drained},
 };
@@ -485,9 +485,7 @@ impl Operator {
     /// Pauses or resumes the driver, if there are regions. The cluster has no faults.
     pub(super) async fn pause_any_driver(&mut self, is_on: bool) {
         if self.is_sharded() {
-            let request =
-                async || self.pause_driver(is_on).await.map_err(|error| error.to_string());
-            eventually("a pause or its end", request).await;
+            served("a pause or its end", async || self.pause_driver(is_on).await).await;
         }
     }
 
@@ -575,10 +573,7 @@ impl Operator {
     pub(super) async fn last_backup(&mut self) -> Backup {
         if self.backup.is_none() {
             self.finish().await;
-            eventually("a backup", async || {
-                self.save_backup().await.map_err(|error| error.to_string())
-            })
-            .await;
+            served("a backup", async || self.save_backup().await).await;
         }
         self.backup.take().expect("it was saved")
     }
@@ -604,20 +599,18 @@ impl Operator {
         }
         return_to_abandoned_change(self).await;
         if self.is_sharded() {
-            let text = |error: Error| error.to_string();
             eventually("regions resume", async || {
                 // A family becomes sharded only when all members agree, so a member that was lost
                 // before that must be replaced first.
                 if !self.service.hosts().iter().any(|host| has_placed_family(&host.shared())) {
                     self.continue_change().await?;
                 }
-                self.pause_driver(false).await.map_err(text)
+                self.pause_driver(false).await.map_err(|error| error.to_string())
             })
             .await;
             let changing = self.changing_nodes();
             for node in self.service.nodes().into_iter().filter(|node| !changing.contains(node)) {
-                eventually("the end of a drain", async || self.end_drain(node).await.map_err(text))
-                    .await;
+                served("the end of a drain", async || self.end_drain(node).await).await;
             }
         }
         eventually("a change of members", async || self.continue_change().await).await;
@@ -687,12 +680,11 @@ fn check_has_decisions(backup: &[u8], decisions: &BTreeMap<String, u64>) {
 
 /// Splits the family of a key at that key. The cluster has no faults.
 pub(super) async fn split_at(service: &Service, host: &Host, key: Key) {
-    eventually("a split", async || {
+    served("a split", async || {
         let shared = host.shared();
         let text = service.text_of(key);
         let split = async move { split_region(&shared, FAMILIES[key.family], Some(&text)).await };
-        let state = host.process.run(split).await.expect("the node runs");
-        state.map(drop).map_err(|error| error.to_string())
+        host.process.run(split).await.expect("the node runs")
     })
     .await;
 }
@@ -711,12 +703,12 @@ pub(super) async fn resume(service: &Rc<Service>, random: &mut Random) {
         sleep(Duration::from_millis(pause)).await;
     }
     let host = service.hosts().swap_remove(0);
-    eventually("resume", async || {
+    served("resume", async || {
         let shared = host.shared();
         let list_groups = move || Ok(shared.groups.all().into_values().collect());
         let resumed =
             host.process.run(node::operations::backup::resume::resume(list_groups, true)).await;
-        resumed.expect("the node runs").map(drop).map_err(|error| error.to_string())
+        resumed.expect("the node runs").map(drop)
     })
     .await;
     if let Some(action) = action {

@@ -9,7 +9,7 @@ use super::{
     callers::{Work, connect},
     model::Key,
     program::{Account, Handles, POISON},
-    rest::eventually,
+    rest::{eventually, served},
     service::Service,
 };
 use crate::{
@@ -149,9 +149,4 @@ impl Refusals<'_> {
         .await;
         self.service.machines.count("refusal");
     }
-}
-
-/// Repeats a request until it succeeds.
-async fn served<T>(what: &str, request: impl AsyncFn() -> Result<T>) -> T {
-    eventually(what, async || request().await.map_err(|error| error.to_string())).await
 }

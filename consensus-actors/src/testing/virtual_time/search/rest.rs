@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use consensus_actors::{eventual::Level, transaction::CommitProtocol};
+use consensus_actors::{Error, eventual::Level, transaction::CommitProtocol};
 use consensus_core::{GroupId, NodeId, regions::ReplicaId};
 use tokio::time::{Instant, sleep};
 
@@ -56,6 +56,11 @@ pub(super) async fn eventually<T>(
     attempt: impl AsyncFnMut() -> Result<T, String>,
 ) -> T {
     within(PATIENCE, what, attempt).await
+}
+
+/// Repeats a request until it succeeds, in a cluster without faults.
+pub(super) async fn served<T>(what: &str, mut request: impl AsyncFnMut() -> Result<T, Error>) -> T {
+    eventually(what, async || request().await.map_err(|error| error.to_string())).await
 }
 
 /// Waits until all nodes are ready, and each can read every key.
@@ -167,13 +172,12 @@ async fn check_idempotency_keys(service: &Rc<Service>, host: &Host) {
         return;
     }
     for key in service.keys() {
-        eventually(&format!("a command with an idempotency key to {key:?}"), async || {
+        served(&format!("a command with an idempotency key to {key:?}"), async || {
             let service = Rc::clone(service);
             let account = account(&service, &host.handles.families, key);
             let command = move |id: u64| account.touch(id).key(id.to_string());
             let probe = async move { write(&service, key, Effect::None, command).await };
-            let result = host.process.run(probe).await.expect("the node runs");
-            result.map(drop).map_err(|error| error.to_string())
+            host.process.run(probe).await.expect("the node runs")
         })
         .await;
     }
@@ -183,14 +187,13 @@ async fn check_idempotency_keys(service: &Rc<Service>, host: &Host) {
 async fn check_transactions(service: &Rc<Service>, random: &mut Random) {
     for host in service.hosts() {
         let seed = random.next();
-        eventually(&format!("a transaction on node {}", host.id), async || {
+        served(&format!("a transaction on node {}", host.id), async || {
             let service = Rc::clone(service);
             let handles = host.handles.clone();
             // Each attempt uses the same keys.
             let probe =
                 async move { transfer(&service, &handles.families, &mut Random::new(seed)).await };
-            let result = host.process.run(probe).await.expect("the node runs");
-            result.map_err(|error| error.to_string())
+            host.process.run(probe).await.expect("the node runs")
         })
         .await;
     }
@@ -215,13 +218,9 @@ fn check_desks(service: &Service, host: &Host) -> Result<(), String> {
 async fn check_decisions(service: &Service, host: &Host) {
     let decisions = service.model.borrow().decisions();
     for (name, value) in decisions {
-        let decided = eventually(&format!("reading the decision {name}"), async || {
+        let decided = served(&format!("reading the decision {name}"), async || {
             let decided = host.handles.node.decided::<u64>(&name).into_future();
-            host.process
-                .run(decided)
-                .await
-                .expect("the node runs")
-                .map_err(|error| error.to_string())
+            host.process.run(decided).await.expect("the node runs")
         })
         .await;
         assert_eq!(decided, Some(value), "the decision {name} has changed");

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::{
     super::{
         meters::operation,
-        rest::eventually,
+        rest::served,
         service::{Host, Service},
     },
     program::{PURSES, Seen},
@@ -135,12 +135,11 @@ impl Payers {
         let refused = self.refused.borrow().clone();
         for host in service.hosts() {
             for id in told.iter().copied() {
-                let check = async || self.check(&host, id).await.map_err(|error| error.to_string());
-                eventually("the reading of a payment", check).await;
+                served("the reading of a payment", async || self.check(&host, id).await).await;
             }
             for id in refused.iter().copied() {
-                let read = async || read(&host, id).await.map_err(|error| error.to_string());
-                let found = eventually("the reading of a payment", read).await;
+                let found =
+                    served("the reading of a payment", async || read(&host, id).await).await;
                 assert_eq!(found, None, "payment {id} was refused");
             }
         }

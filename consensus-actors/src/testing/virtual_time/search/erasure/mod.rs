@@ -17,7 +17,7 @@ use tokio::{
 use super::{
     operator::Operator,
     program::Release,
-    rest::{await_service, eventually},
+    rest::{await_service, eventually, served},
     service::{Service, node_id},
 };
 use crate::{
@@ -150,9 +150,7 @@ impl Register {
 /// Does nothing unless the plan has persons. The cluster has no faults.
 pub(super) async fn register_resident(service: &Service) {
     if service.plan.has_people {
-        let register = async || people(service).register(RESIDENT).await;
-        eventually("a registration", async || register().await.map_err(|error| error.to_string()))
-            .await;
+        served("a registration", async || people(service).register(RESIDENT).await).await;
     }
 }
 
@@ -253,15 +251,8 @@ async fn lose_power(service: &Rc<Service>, gone: &[u64]) {
     check_files(service, gone);
     service.nodes().into_iter().for_each(|node| service.restart(node));
     await_service(service).await;
-    let read = async || {
-        people(service)
-            .persons
-            .at(key_of(RESIDENT))
-            .address()
-            .await
-            .map_err(|error| error.to_string())
-    };
-    assert_eq!(eventually("a read", read).await, address_of(RESIDENT), "a live value is lost");
+    let read = async || people(service).persons.at(key_of(RESIDENT)).address().await;
+    assert_eq!(served("a read", read).await, address_of(RESIDENT), "a live value is lost");
     check_files(service, gone);
 }
 

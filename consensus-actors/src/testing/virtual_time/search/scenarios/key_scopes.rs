@@ -16,7 +16,7 @@ use crate::{
             desks::Desks,
             operator::split_at,
             plan::Plan,
-            rest::eventually,
+            rest::served,
             service::{Host, Service},
         },
     },
@@ -50,8 +50,7 @@ fn pay_within(
 }
 
 async fn pay_patiently(host: &Host, order: u64) -> Vec<u64> {
-    let pay = async || pay(host, order, KeyForm::Scoped).await.map_err(|error| error.to_string());
-    eventually("a payment", pay).await
+    served("a payment", async || pay(host, order, KeyForm::Scoped).await).await
 }
 
 // Goal: the transitional form finds the keys of both other forms, and they find its keys.
@@ -158,10 +157,10 @@ fn repeat_calls_no_service() {
             let [desk, _] = Desks::branches(&handles.node, 1);
             let booking = handles.node.transaction().call(account.grant(1)).branch(desk);
             let booking = KeyForm::Scoped.add_key(booking, 1, &account);
-            booking.commit().await.map(drop).map_err(|error| error.to_string())
+            booking.commit().await.map(drop)
         };
         let requests = || lock(&service.outside).desks.0[0].requests();
-        eventually("a booking", &book).await;
+        served("a booking", &book).await;
         let before = requests();
         book().await.unwrap();
         assert_eq!(requests(), before, "the service runs again");

@@ -43,9 +43,8 @@ use super::{
     on_disk,
     operator::Operator,
     plan::Plan,
-    program::EPAXOS_GROUP,
-    program::{LEDGER, Ledger},
-    rest::{self, eventually},
+    program::{EPAXOS_GROUP, LEDGER, Ledger},
+    rest::{self, eventually, served},
     runner::run_script,
     service::{Service, node_id, zone_of},
 };
@@ -144,10 +143,8 @@ impl Stage {
 
     async fn check_money(&self) {
         let host = self.service.hosts().swap_remove(0);
-        eventually("a transaction over all accounts", async || {
-            audit(&self.service, &host.handles.families).await.map_err(|error| error.to_string())
-        })
-        .await;
+        let read_all = async || audit(&self.service, &host.handles.families).await;
+        served("a transaction over all accounts", read_all).await;
     }
 }
 

@@ -26,7 +26,7 @@ use crate::{
         search::{
             operator::Operator,
             plan::Plan,
-            rest::eventually,
+            rest::served,
             service::{Service, node_id},
             trips::EmptySaga,
         },
@@ -38,10 +38,7 @@ const LATE: &str = "late";
 
 async fn save_backup(service: &Rc<Service>) -> Vec<u8> {
     let mut operator = Operator::new(service, Random::new(0));
-    eventually("a backup", async || {
-        operator.save_backup().await.map_err(|error| error.to_string())
-    })
-    .await;
+    served("a backup", async || operator.save_backup().await).await;
     operator.last_backup().await.bytes
 }
 
@@ -160,8 +157,8 @@ fn late_group_continues_its_numbers_under_pbft() {
 
 async fn pay_once(service: &Service, node: u64) -> SagaId {
     let sagas = service.await_host(node).await.sagas();
-    let start = async || sagas.start_once("payment", EmptySaga).await.map_err(|e| e.to_string());
-    let run = eventually("the start of a saga", start).await;
+    let start = async || sagas.start_once("payment", EmptySaga).await;
+    let run = served("the start of a saga", start).await;
     run.wait().await.expect("the cluster serves");
     run.id()
 }

@@ -25,7 +25,7 @@ use crate::{
             meters::{METERS, operation},
             on_disk::{chained_files, files_of_rows},
             plan::Plan,
-            rest::{eventually, within},
+            rest::{served, within},
             service::{Service, node_id},
             timeline::DAMAGE_INJECTED,
         },
@@ -47,9 +47,9 @@ async fn visit(service: &Service, node: u64) {
 
 async fn take_checkpoint(service: &Service, node: u64) {
     let group = meters(service, node).await;
-    eventually("a checkpoint", async || {
-        group.read_index().await.map_err(|error| error.to_string())?;
-        group.take_snapshot().await.map_err(|error| error.to_string())
+    served("a checkpoint", async || {
+        group.read_index().await?;
+        group.take_snapshot().await
     })
     .await;
 }
@@ -57,11 +57,8 @@ async fn take_checkpoint(service: &Service, node: u64) {
 async fn let_first_node_lead(service: &Service) {
     visit(service, 1).await;
     let group = meters(service, 1).await;
-    eventually("a transfer", async || {
-        let transfer = group.admin(Admin::Transfer { to: Some(node_id(1)) }, None);
-        transfer.await.map(drop).map_err(|error| error.to_string())
-    })
-    .await;
+    let transfer = async || group.admin(Admin::Transfer { to: Some(node_id(1)) }, None).await;
+    served("a transfer", transfer).await;
 }
 
 fn set_sync_delays(service: &Service, delay: Duration) {

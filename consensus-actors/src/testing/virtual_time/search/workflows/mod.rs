@@ -17,7 +17,7 @@ use super::{
     new_cluster,
     operator::Operator,
     plan::{Ending, Plan},
-    rest::eventually,
+    rest::{eventually, served},
     service::{Host, Service},
 };
 use crate::{
@@ -198,8 +198,7 @@ fn theatre(service: &Service) -> Theatre {
 
 /// Repeats a call until it is answered.
 async fn ask<T>(service: &Service, call: impl AsyncFn(Theatre) -> Result<T>) -> T {
-    eventually("a call", async || call(theatre(service)).await.map_err(|error| error.to_string()))
-        .await
+    served("a call", async || call(theatre(service)).await).await
 }
 
 /// Waits until a run has a status, and returns its error. It must not end instead.
