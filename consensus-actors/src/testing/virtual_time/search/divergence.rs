@@ -21,7 +21,7 @@ use crate::{
     base::error::{Error, Result},
     config::sharding::{Sharding, family_of},
     group::{calls::call::Call, hosted::Group},
-    node::{self, regions::splitting::split_region},
+    node::{Shared, operations::repair, regions::splitting::split_region},
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},
         platform::spawn,
@@ -230,8 +230,7 @@ async fn checked_groups(host: &Host, name: &str) -> Result<Vec<Arc<Group>>, Stri
     if name != METERS {
         return Ok(groups);
     }
-    let checked =
-        async move { node::operations::repair::check_whole_family(&groups).await.map(|()| groups) };
+    let checked = async move { repair::check_whole_family(&groups).await.map(|()| groups) };
     let result = host.process.run(checked).await.ok_or("the node has ended")?;
     result.map_err(|error| error.to_string())
 }
@@ -246,10 +245,9 @@ pub(super) async fn send(host: &Host, name: &str, command: Bytes) -> Result {
 pub(super) async fn compare(host: &Host, name: &str) -> Result<Vec<Compared>, String> {
     let mut compared = Vec::new();
     for group in checked_groups(host, name).await? {
-        let shared = host.shared();
-        let comparison =
-            async move { node::operations::repair::compare(&shared, &group, None, 100).await };
-        let result = host.process.run(comparison).await.ok_or("the node has ended")?;
+        let request =
+            async move |node: Arc<Shared>| repair::compare(&node, &group, None, 100).await;
+        let result = host.try_ask(request).await.ok_or("the node has ended")?;
         compared.push(result.map_err(|error| error.to_string())?);
     }
     Ok(compared)
@@ -259,11 +257,10 @@ pub(super) async fn compare(host: &Host, name: &str) -> Result<Vec<Compared>, St
 pub(super) async fn repair(host: &Host, name: &str, source: u64) -> Result<usize, String> {
     let mut replaced = 0;
     for group in checked_groups(host, name).await? {
-        let shared = host.shared();
-        let repair = async move {
-            node::operations::repair::repair(&shared, &group, node_id(source), None).await
+        let request = async move |node: Arc<Shared>| {
+            repair::repair(&node, &group, node_id(source), None).await
         };
-        let result = host.process.run(repair).await.ok_or("the node has ended")?;
+        let result = host.try_ask(request).await.ok_or("the node has ended")?;
         replaced += result.map_err(|error| error.to_string())?.replaced;
     }
     Ok(replaced)

@@ -341,18 +341,14 @@ impl CarelessOwners {
     async fn offer(&self, node: u64, keys: Keys) -> Result<Change> {
         tracing::info!(target: "operator", "approves epoch {} on node {node}", keys.keyring.epoch());
         let host = self.service.await_host(node).await;
-        let shared = host.shared();
-        let approving = async move { approvals::approve(&shared, keys, false).await };
-        host.process.run(approving).await.expect("the node runs")
+        host.ask(async move |node| approvals::approve(&node, keys, false).await).await
     }
 
     async fn request(&self, node: u64, change: MembershipRequest) -> Result<Change> {
         tracing::info!(target: "operator", "asks node {node}: {change}");
         let host = self.service.await_host(node).await;
-        let shared = host.shared();
-        let changing =
-            async move { changes::carry_out(&shared, &change, None, Duration::from_secs(2)).await };
-        host.process.run(changing).await.expect("the node runs")
+        let patience = Duration::from_secs(2);
+        host.ask(async move |node| changes::carry_out(&node, &change, None, patience).await).await
     }
 
     /// Repeats a request until it is refused with this advice. It must never begin.

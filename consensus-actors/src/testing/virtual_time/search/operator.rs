@@ -681,10 +681,9 @@ fn check_has_decisions(backup: &[u8], decisions: &BTreeMap<String, u64>) {
 /// Splits the family of a key at that key. The cluster has no faults.
 pub(super) async fn split_at(service: &Service, host: &Host, key: Key) {
     served("a split", async || {
-        let shared = host.shared();
+        let family = FAMILIES[key.family];
         let text = service.text_of(key);
-        let split = async move { split_region(&shared, FAMILIES[key.family], Some(&text)).await };
-        host.process.run(split).await.expect("the node runs")
+        host.ask(async move |node| split_region(&node, family, Some(&text)).await).await
     })
     .await;
 }

@@ -17,7 +17,7 @@ use super::{
     tours, trip_orders,
 };
 use crate::{
-    api::findings::{Findings, cluster::Cluster as Diagnosed},
+    api::findings::{Finding, Findings, cluster::Cluster as Diagnosed},
     base::sync::lock,
     config::sharding::Sharding,
     node::{
@@ -305,12 +305,16 @@ pub(super) fn leftover_replicas(
     Ok(())
 }
 
-pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
-    let shared = host.shared();
-    let diagnosed = host.process.run(async move { diagnosis::with_placement(&shared).await });
-    let diagnoses = diagnosed.await.expect("the node runs");
+/// Returns what `doctor` finds on a node.
+pub(super) async fn findings_on(host: &Host) -> Vec<Finding> {
+    let diagnoses = host.ask(async |node| diagnosis::with_placement(&node).await).await;
     let mut findings = Findings::default();
     Diagnosed::new(&diagnoses).check(&mut findings);
+    findings.0
+}
+
+pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
+    let findings = findings_on(host).await;
     // The operator may have removed the last voter of a zone.
     let members = known_members(&host.shared());
     let zones = BTreeSet::from_iter(members.voters().voters().map(|voter| zone_of(voter.number())));
@@ -337,7 +341,7 @@ pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), S
             || lacks_room_for_repairs(host) && problem.contains("lack replicas")
             || has_branches_in_doubt && problem.contains("has branches in doubt")
     };
-    match findings.0.into_iter().find(|finding| !is_true(&finding.problem)) {
+    match findings.into_iter().find(|finding| !is_true(&finding.problem)) {
         Some(finding) => Err(finding.problem),
         None => Ok(()),
     }

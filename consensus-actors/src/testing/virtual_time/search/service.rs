@@ -70,6 +70,22 @@ impl Host {
         Arc::clone(&self.process.node.shared)
     }
 
+    /// Runs a request in the node's process. Returns `None` if that ends first.
+    pub(super) async fn try_ask<T: 'static>(
+        &self,
+        request: impl AsyncFnOnce(Arc<Shared>) -> T + 'static,
+    ) -> Option<T> {
+        let shared = self.shared();
+        self.process.run(async move { request(shared).await }).await
+    }
+
+    pub(super) async fn ask<T: 'static>(
+        &self,
+        request: impl AsyncFnOnce(Arc<Shared>) -> T + 'static,
+    ) -> T {
+        self.try_ask(request).await.expect("the node runs")
+    }
+
     pub(super) fn names(&self) -> Client<NameList> {
         self.handles.names.clone().expect("the plan has the list of names")
     }

@@ -6,16 +6,15 @@ use consensus_actors::{Code, Result, eventual::Level};
 use consensus_core::replica::{FRAMEWORK_VERSION, Versions};
 use tokio::time::sleep;
 
-use super::{Stage, lean::add_name, run};
+use super::{Stage, lean::add_name, run, settings::doctor_at_once};
 use crate::{
     answers::{Change, GroupState},
-    api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::{known_bugs::KnownBug, runtime::join_all},
     config::{protocols::Protocol, sharding::Sharding},
     group::status::ReleaseStatus,
     node::{
         Shared,
-        health::{diagnosis, status::describe_node},
+        health::status::describe_node,
         operations::membership::{
             changes,
             request::{MemberRole, MembershipRequest},
@@ -74,27 +73,16 @@ async fn connect_to_page(service: &Service, node: u64) -> PageClient {
     pages.expect("the node accepts clients").at("news".to_owned())
 }
 
-async fn ask<T: 'static>(
-    service: &Service,
-    node: u64,
-    request: impl AsyncFnOnce(Arc<Shared>) -> T + 'static,
-) -> T {
-    let host = service.running(node);
-    let shared = host.shared();
-    host.process.run(async move { request(shared).await }).await.expect("the node runs")
-}
-
 async fn preview(service: &Service, change: MembershipRequest) -> Result<String> {
-    let request = async move |node: Arc<Shared>| changes::preview(&node, &change, None).await;
-    Ok(ask(service, 1, request).await?.effect)
+    let host = service.running(1);
+    Ok(host.ask(async move |node| changes::preview(&node, &change, None).await).await?.effect)
 }
 
 async fn request_at(service: &Service, node: u64, change: &MembershipRequest) -> Result<Change> {
     let change = change.clone();
     let timeout = Duration::from_millis(200);
-    let request =
-        async move |node: Arc<Shared>| changes::carry_out(&node, &change, None, timeout).await;
-    ask(service, node, request).await
+    let host = service.running(node);
+    host.ask(async move |node| changes::carry_out(&node, &change, None, timeout).await).await
 }
 
 /// Repeats a request at one node until it is done, as the command line does.
@@ -105,15 +93,6 @@ async fn complete_at(service: &Service, node: u64, change: &MembershipRequest) {
         if progress.done { Ok(()) } else { Err(progress.effect) }
     })
     .await;
-}
-
-/// Returns the findings of `doctor`, with their remedies.
-async fn doctor(service: &Service) -> String {
-    let request = async |node: Arc<Shared>| diagnosis::with_placement(&node).await;
-    let mut findings = Findings::default();
-    Diagnosed::new(&ask(service, 1, request).await).check(&mut findings);
-    let lines = findings.0.iter().map(|finding| format!("{}: {}", finding.problem, finding.fix));
-    Vec::from_iter(lines).join("\n")
 }
 
 // Goal: while one replica of an eventual family is down, another one can be replaced.
@@ -272,7 +251,7 @@ fn margin_follows_flexible_quorums() {
         assert_eq!(preview(&service, removal(5)).await.unwrap_err().code(), Code::NoMajority);
 
         stage.remove(4).await;
-        let findings = doctor(&service).await;
+        let findings = doctor_at_once(&service, 1).await;
         assert!(findings.contains("needs all 4 voters"), "{findings}");
     });
 }
@@ -306,7 +285,8 @@ fn removal_names_a_later_lack_of_room() {
                 let request = async move |node: Arc<Shared>| {
                     move_replica(&node, &name, node_id(3), node_id(4), false).await
                 };
-                let moved = ask(&service, 2, request).await.map_err(|error| error.to_string())?;
+                let moved =
+                    service.running(2).ask(request).await.map_err(|error| error.to_string())?;
                 if moved.done { Ok(()) } else { Err(moved.effect) }
             })
             .await;
@@ -341,7 +321,7 @@ fn margin_of_an_eventual_group_ignores_witnesses() {
         let effect = preview(&service, add.clone()).await.expect("it is allowed");
         assert!(effect.contains("stops writes at the level `quorum` (in pages)"), "{effect}");
         stage.operator.change_members(add).await;
-        let findings = doctor(&service).await;
+        let findings = doctor_at_once(&service, 1).await;
         assert!(findings.contains("a quorum of pages needs all 2 voters"), "{findings}");
 
         let address = address(2).to_string();
@@ -408,7 +388,7 @@ fn versions_are_those_of_the_present_members() {
     operate(Plan::lean(3), async |stage| {
         stage.replace(3, 1).await;
         eventually("the versions", async || {
-            let status = ask(&stage.service, 1, async |node| describe_node(&node)).await;
+            let status = stage.service.running(1).ask(async |node| describe_node(&node)).await;
             let nodes = Vec::from_iter(status.groups[0].versions.keys().copied());
             if nodes == [1, 2, 4] { Ok(()) } else { Err(format!("{nodes:?}")) }
         })
@@ -427,7 +407,7 @@ fn outdated_node_cannot_join_after_the_switch() {
         service.reconfigure(1, |setup| setup.release.is_outdated = false).await;
         service.await_host(1).await;
         eventually("the switch", async || {
-            let status = ask(&service, 1, async |node| describe_node(&node)).await;
+            let status = service.running(1).ask(async |node| describe_node(&node)).await;
             let has_switched =
                 |group: &GroupState| group.framework_version == Some(FRAMEWORK_VERSION);
             status.groups.iter().all(has_switched).then_some(()).ok_or_else(String::new)
@@ -571,7 +551,7 @@ fn healthy_node_stays_beside_a_stalled_disk() {
         assert_eq!(refusal.code(), Code::NoMajority, "{refusal}");
         preview(service, removal(3)).await.expect("two healthy disks stay");
         assert!(!service.running(3).is_ready());
-        let findings = doctor(service).await;
+        let findings = doctor_at_once(service, 1).await;
         assert!(findings.contains("the disk of node 3 stalls"), "{findings}");
 
         service.machines.disk(3).set_sync_delay(Duration::ZERO);

@@ -210,11 +210,10 @@ fn only_node_is_replaced_by_one_that_still_starts() {
         let new = service.start_new_node(service.setup(1));
         let address = address(new).to_string();
         let change = MembershipRequest::Replace { dead: node_id(1), new: node_id(new), address };
-        let shared = first.shared();
-        let replace = async move {
-            changes::carry_out(&shared, &change, None, Duration::from_secs(30)).await
-        };
-        assert!(first.process.run(replace).await.unwrap().unwrap().done);
+        let patience = Duration::from_secs(30);
+        let replace =
+            first.ask(async move |node| changes::carry_out(&node, &change, None, patience).await);
+        assert!(replace.await.unwrap().done);
         service.give_up(1);
         stage.add_voter().await;
         stage.add_voter().await;

@@ -49,9 +49,8 @@ fn on_four_nodes(scenario: impl AsyncFnOnce(Rc<Service>) + 'static) {
 
 async fn approve(service: &Service, node: u64, keys: Keys) {
     let host = service.running(node);
-    let shared = host.shared();
-    let approving = async move { approvals::approve(&shared, keys, false).await };
-    host.process.run(approving).await.expect("the node runs").expect("the file is accepted");
+    let approval = host.ask(async move |node| approvals::approve(&node, keys, false).await);
+    approval.await.expect("the file is accepted");
 }
 
 /// Lets some owners approve a fifth node. Then restarts three nodes with a file that has a rotation

@@ -1,24 +1,21 @@
 //! Settings that differ between nodes, or change at a restart.
 
-use std::{rc::Rc, time::Duration};
+use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::run;
 use crate::{
-    api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::known_bugs::KnownBug,
     config::protocols::Protocol,
-    node::{
-        health::diagnosis,
-        operations::membership::request::{MemberRole, MembershipRequest},
-    },
+    node::operations::membership::request::{MemberRole, MembershipRequest},
     testing::virtual_time::search::{
         mistakes::settings::{WrongSetting, restart_with, split},
         name_calls::{NameCaller, check_recovery},
         operator::Operator,
         plan::Plan,
         program::NAMES,
+        rest::findings_on,
         service::{Service, Setup, node_id},
     },
 };
@@ -40,16 +37,17 @@ fn setup_with(service: &Service, wrong: WrongSetting) -> Setup {
     Setup { wrong_setting: Some(wrong), ..service.setup(1) }
 }
 
-/// Returns the findings of `doctor` on a node, one in each line.
-pub(super) async fn doctor(service: &Rc<Service>, node: u64) -> String {
-    sleep(Duration::from_secs(5)).await;
-    let host = service.running(node);
-    let shared = host.shared();
-    let diagnosed = host.process.run(async move { diagnosis::with_placement(&shared).await });
-    let mut findings = Findings::default();
-    Diagnosed::new(&diagnosed.await.expect("the node runs")).check(&mut findings);
-    let lines = findings.0.iter().map(|finding| format!("{}: {}", finding.problem, finding.fix));
+/// Returns the findings of `doctor` on a node, one in each line, with their remedies.
+pub(super) async fn doctor_at_once(service: &Service, node: u64) -> String {
+    let findings = findings_on(&service.running(node)).await;
+    let lines = findings.iter().map(|finding| format!("{}: {}", finding.problem, finding.fix));
     Vec::from_iter(lines).join("\n")
+}
+
+/// Like [`doctor_at_once`], but first lets the nodes exchange their reports.
+pub(super) async fn doctor(service: &Service, node: u64) -> String {
+    sleep(Duration::from_secs(5)).await;
+    doctor_at_once(service, node).await
 }
 
 // Goal: a majority that has lost `phase1` and `phase2` elects no second leader.

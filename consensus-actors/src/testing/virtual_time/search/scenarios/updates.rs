@@ -15,12 +15,8 @@ use tokio::time::sleep;
 
 use super::run;
 use crate::{
-    api::findings::{Findings, cluster::Cluster as Diagnosed},
     config::protocols::Protocol,
-    node::{
-        health::diagnosis,
-        operations::membership::{changes, request::MembershipRequest},
-    },
+    node::operations::membership::{changes, request::MembershipRequest},
     testing::virtual_time::{
         faults::Cluster,
         name_list::command,
@@ -33,7 +29,7 @@ use crate::{
             operator::Operator,
             plan::Plan,
             program::{Ledger, LedgerClient, Page},
-            rest::{check_releases, eventually, within},
+            rest::{check_releases, eventually, findings_on, within},
             service::{Service, node_id},
         },
     },
@@ -118,11 +114,8 @@ async fn on_node<T: 'static>(
 async fn await_finding(service: &Service, words: &str) -> Vec<String> {
     let host = service.await_host(1).await;
     within(Duration::from_secs(30), "the finding", async || {
-        let shared = host.shared();
-        let diagnosed = host.process.run(async move { diagnosis::with_placement(&shared).await });
-        let mut findings = Findings::default();
-        Diagnosed::new(&diagnosed.await.expect("the node runs")).check(&mut findings);
-        let problems = Vec::from_iter(findings.0.into_iter().map(|finding| finding.problem));
+        let findings = findings_on(&host).await;
+        let problems = Vec::from_iter(findings.into_iter().map(|finding| finding.problem));
         let is_found = problems.iter().any(|problem| problem.contains(words));
         if is_found { Ok(problems) } else { Err(problems.join("; ")) }
     })
