@@ -11,7 +11,7 @@ use consensus_core::client::Admin;
 use tokio::time::sleep;
 
 use super::{
-    operator::Operator,
+    operator::{Operator, replacement},
     program::{EPAXOS_GROUP, LEDGER},
     rest::{await_service, within},
     service::{Service, node_id},
@@ -27,7 +27,7 @@ use crate::{
             membership::{approvals, changes, request::MembershipRequest},
         },
     },
-    testing::virtual_time::{faults::Cluster, machines::DATA, network::address, random::Random},
+    testing::virtual_time::{faults::Cluster, machines::DATA, random::Random},
 };
 
 /// How long a step of a runbook may take. A refused node waits some seconds until it calls again.
@@ -397,9 +397,4 @@ impl CarelessOwners {
         })
         .await;
     }
-}
-
-fn replacement(old: u64, new: u64) -> MembershipRequest {
-    let address = address(new).to_string();
-    MembershipRequest::Replace { dead: node_id(old), new: node_id(new), address }
 }

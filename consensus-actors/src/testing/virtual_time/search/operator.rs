@@ -219,8 +219,7 @@ impl Operator {
             overview(&shared, LEDGER, true).await;
             open_transactions(&shared, None).await;
             node::health::diagnosis::with_placement(&shared).await;
-            let removal = MembershipRequest::Remove { node: node_id(other) };
-            changes::preview(&shared, &removal, None).await.ok();
+            changes::preview(&shared, &removal(other), None).await.ok();
             shared.catalog.group(LEDGER)?.take_snapshot().await
         };
         if self.request("status, and a snapshot".to_owned(), request).await.is_ok() {
@@ -232,6 +231,18 @@ impl Operator {
     pub(super) async fn change_members(&mut self, change: MembershipRequest) {
         self.change = Some(change);
         eventually("a change of members", async || self.continue_change().await).await;
+    }
+
+    pub(super) async fn add_voter(&mut self) {
+        let setup = self.service.setup(self.service.nodes()[0]);
+        let change = self.start_joining(setup, MemberRole::Voter);
+        self.change_members(change).await;
+    }
+
+    /// Replaces a node by one like `model`.
+    pub(super) async fn replace(&mut self, dead: u64, model: u64) {
+        let change = self.start_successor(dead, self.service.setup(model));
+        self.change_members(change).await;
     }
 
     pub(super) fn is_sharded(&self) -> bool {
@@ -273,9 +284,7 @@ impl Operator {
     }
 
     fn start_successor(&self, old: u64, setup: Setup) -> MembershipRequest {
-        let new = self.service.start_successor_of(Some(old), setup);
-        let address = address(new).to_string();
-        MembershipRequest::Replace { dead: node_id(old), new: node_id(new), address }
+        replacement(old, self.service.start_successor_of(Some(old), setup))
     }
 
     /// Takes the steps before the request for a change, if the cluster allows one. Returns that request.
@@ -313,7 +322,7 @@ impl Operator {
                 if service.has_keys() {
                     service.owners.borrow_mut().change(Some(node), None);
                 }
-                MembershipRequest::Remove { node: node_id(node) }
+                removal(node)
             }
             Action::Replace if !self.non_voters.contains(&node) && self.has_spare_voters(node) => {
                 self.lose_machine(node);
@@ -345,7 +354,7 @@ impl Operator {
     pub(super) fn start_joining(&mut self, setup: Setup, role: MemberRole) -> MembershipRequest {
         let new = self.service.start_new_node(setup);
         self.non_voters.extend((role != MemberRole::Voter).then_some(new));
-        MembershipRequest::Add { node: node_id(new), address: address(new).to_string(), role }
+        addition(new, role)
     }
 
     /// Adds a node, unless that takes long. An unfinished change is continued later.
@@ -618,6 +627,19 @@ impl Operator {
             finish_approvals(&self.service).await;
         }
     }
+}
+
+pub(super) fn addition(node: u64, role: MemberRole) -> MembershipRequest {
+    MembershipRequest::Add { node: node_id(node), address: address(node).to_string(), role }
+}
+
+pub(super) fn removal(node: u64) -> MembershipRequest {
+    MembershipRequest::Remove { node: node_id(node) }
+}
+
+pub(super) fn replacement(old: u64, new: u64) -> MembershipRequest {
+    let address = address(new).to_string();
+    MembershipRequest::Replace { dead: node_id(old), new: node_id(new), address }
 }
 
 /// Sends a request to one node, and writes its result into the timeline.

@@ -5,10 +5,7 @@
 
 use consensus_core::{Index, NodeId};
 
-use super::{
-    program::LEDGER,
-    service::{Service, node_id},
-};
+use super::{operator::removal, program::LEDGER, service::Service};
 use crate::{
     config::sharding::Sharding,
     node::{
@@ -105,9 +102,8 @@ pub(super) fn check_drained(service: &Service, drained: NodeId) {
 pub(super) async fn check_margin(service: &Service) {
     let Some((phase1, _)) = service.plan.quorums else { return };
     let host = service.hosts().swap_remove(0);
-    let node = host.shared();
-    let removal = MembershipRequest::Remove { node: node_id(host.id) };
-    let preview = host.process.run(async move { changes::preview(&node, &removal, None).await });
+    let change = removal(host.id);
+    let preview = host.try_ask(async move |node| changes::preview(&node, &change, None).await);
     // A refusal promises nothing.
     let Some(Ok(answer)) = preview.await else { return };
     let left_after_failure = service.nodes().len() as u64 - 2;

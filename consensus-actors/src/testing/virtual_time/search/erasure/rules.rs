@@ -13,7 +13,7 @@ use crate::{
     },
     config::{protocols::Protocol, sharding::Sharding},
     node::{
-        operations::{erasure::ErasureScope, membership::request::MemberRole},
+        operations::erasure::ErasureScope,
         regions::splitting::{merge_region, split_region},
     },
     testing::virtual_time::{
@@ -81,8 +81,7 @@ fn erase_and_add_a_node(plan: Plan) {
     play(plan, async |service, operator| {
         forget_all(service).await;
         erase_and_check(operator, &GONE).await.unwrap();
-        let change = operator.start_joining(service.setup(1), MemberRole::Voter);
-        operator.change_members(change).await;
+        operator.add_voter().await;
         lose_power(service, &GONE).await;
     });
 }

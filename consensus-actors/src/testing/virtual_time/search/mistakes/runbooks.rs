@@ -20,9 +20,8 @@ use crate::{
     },
     testing::virtual_time::{
         faults::Cluster,
-        network::address,
         search::{
-            operator::{Action, Operator},
+            operator::{Action, Operator, addition, replacement},
             service::{Service, node_id},
         },
     },
@@ -95,11 +94,10 @@ pub(super) async fn repeat_change(operator: &mut Operator) {
 pub(super) async fn skip_start(operator: &mut Operator) {
     note(operator, "new node not started");
     let new = node_id(UNSTARTED);
-    let address = address(UNSTARTED).to_string();
     let change = if operator.random.chance(500) {
-        MembershipRequest::Add { node: new, address, role: MemberRole::Voter }
+        addition(UNSTARTED, MemberRole::Voter)
     } else {
-        MembershipRequest::Replace { dead: node_id(any_node(operator)), new, address }
+        replacement(any_node(operator), UNSTARTED)
     };
     operator.request_change(&change).await.ok();
     let has_joined = memberships(&operator.service).iter().any(|members| members.is_member(new));

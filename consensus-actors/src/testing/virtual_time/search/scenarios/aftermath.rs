@@ -1,6 +1,6 @@
 //! Faults whose effects must end with them.
 
-use std::{rc::Rc, time::Duration};
+use std::time::Duration;
 
 use consensus_actors::{Code, transaction::CommitProtocol};
 use consensus_core::{
@@ -9,7 +9,7 @@ use consensus_core::{
 };
 use tokio::time::sleep;
 
-use super::{Stage, run};
+use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::{protocols::Protocol, sharding::Sharding},
@@ -56,8 +56,7 @@ fn session_outlives_its_only_writer() {
         assert_eq!(read.map_err(|error| error.code()), Err(Code::Behind), "a write is missed");
 
         service.give_up(3);
-        let operator = Operator::new(&service, random.fork());
-        Stage { service: Rc::clone(&service), operator, random }.replace(3, 1).await;
+        Operator::new(&service, random.fork()).replace(3, 1).await;
         aftermath::check_kept_tokens(&service).await;
     });
 }

@@ -1,16 +1,20 @@
 //! Branches of services whose coordinator is gone long before they expire.
 
-use std::{rc::Rc, time::Duration};
+use std::time::Duration;
 
 use consensus_actors::transaction::CommitProtocol;
 use tokio::time::sleep;
 
-use super::{Stage, run};
+use super::run;
 use crate::{
     base::sync::lock,
     node::operations::membership::request::MemberRole,
     testing::virtual_time::search::{
-        desks::Desks, operator::Operator, plan::Plan, rest::within, service::Service,
+        desks::Desks,
+        operator::{Operator, removal},
+        plan::Plan,
+        rest::within,
+        service::Service,
     },
 };
 
@@ -71,7 +75,7 @@ fn branches_of_a_removed_learner_end() {
         let mut operator = Operator::new(&service, random.fork());
         operator.add(MemberRole::Learner).await;
         crash_during_booking(&service, 4, CommitProtocol::PaxosCommit).await;
-        Stage { service: Rc::clone(&service), operator, random }.remove(4).await;
+        operator.change_members(removal(4)).await;
         await_end_of_branches(&service).await;
     });
 }

@@ -25,8 +25,7 @@ use crate::{
 #[test]
 fn exports_have_each_key_once() {
     let plan = Plan { sharding: Sharding::Range, work: vec![Work::Transfer], ..Plan::calm(3) };
-    play(plan, async |stage| {
-        let service = &stage.service;
+    play(plan, async |service, operator, _| {
         let host = service.await_host(1).await;
         let keys = Vec::from_iter(service.keys().into_iter().filter(|key| key.family == 0));
         for key in &keys {
@@ -35,7 +34,7 @@ fn exports_have_each_key_once() {
         for key in keys.into_iter().skip(1).take(3) {
             let export = async {
                 for _ in 0..3 {
-                    stage.operator.save_backup().await.expect("the cluster serves");
+                    operator.save_backup().await.expect("the cluster serves");
                     check_cluster(service, 0).await;
                     sleep(Duration::from_millis(20)).await;
                 }

@@ -6,7 +6,7 @@ use consensus_actors::{Code, Result, eventual::Level};
 use consensus_core::replica::{FRAMEWORK_VERSION, Versions};
 use tokio::time::sleep;
 
-use super::{Stage, lean::add_name, run, settings::doctor_at_once};
+use super::{await_regions, lean::add_name, run, settings::doctor_at_once};
 use crate::{
     answers::{Change, GroupState},
     base::{known_bugs::KnownBug, runtime::join_all},
@@ -26,11 +26,12 @@ use crate::{
         machines::client_machine,
         network::{PartitionMode, address},
         platform::spawn,
+        random::Random,
         search::{
             absence::replace_running_node,
             callers,
             divergence::update,
-            operator::{Action, Operator},
+            operator::{Action, Operator, addition, removal, replacement},
             plan::Plan,
             program::{FAMILIES, NAMES, PageClient},
             rest::{await_service, eventually},
@@ -40,24 +41,23 @@ use crate::{
 };
 
 /// Runs a scenario without callers, once the cluster has its directory.
-fn operate(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
+fn operate(
+    plan: Plan,
+    scenario: impl AsyncFnOnce(&Rc<Service>, &mut Operator, &mut Random) + 'static,
+) {
     run(plan, async |service, mut random| {
         eventually("the directory", async || {
             let state = service.running(1).shared().directory.as_ref().and_then(|own| own.state());
             state.filter(|state| state.is_complete()).ok_or_else(|| "it is incomplete".to_owned())
         })
         .await;
-        let operator = Operator::new(&service, random.fork());
-        scenario(&mut Stage { service, operator, random }).await;
+        let mut operator = Operator::new(&service, random.fork());
+        scenario(&service, &mut operator, &mut random).await;
     });
 }
 
 fn eventual_plan(nodes: u64) -> Plan {
     Plan { has_eventual_family: true, keys: 0, ..Plan::calm(nodes) }
-}
-
-fn removal(node: u64) -> MembershipRequest {
-    MembershipRequest::Remove { node: node_id(node) }
 }
 
 fn page_on(service: &Service, node: u64) -> PageClient {
@@ -99,11 +99,11 @@ async fn complete_at(service: &Service, node: u64, change: &MembershipRequest) {
 // Method: the old node is destroyed at the answer, and the two that are left must be a quorum.
 #[test]
 fn eventual_node_is_replaced_while_another_is_down() {
-    operate(eventual_plan(3), async |stage| {
-        stage.service.machines.crash(3, false);
-        page_on(&stage.service, 1).visit().write(Level::Quorum).await.expect("two nodes run");
-        replace_running_node(&mut stage.operator, &mut stage.random).await;
-        let visit = page_on(&stage.service, 4).visit().write(Level::Quorum).deadline("200ms");
+    operate(eventual_plan(3), async |service, operator, random| {
+        service.machines.crash(3, false);
+        page_on(service, 1).visit().write(Level::Quorum).await.expect("two nodes run");
+        replace_running_node(operator, random).await;
+        let visit = page_on(service, 4).visit().write(Level::Quorum).deadline("200ms");
         assert_eq!(visit.await.expect("two nodes run"), 2);
     });
 }
@@ -112,17 +112,17 @@ fn eventual_node_is_replaced_while_another_is_down() {
 // Method: it is called all the time, and is cut off as soon as a peer has its removal.
 #[test]
 fn removed_eventual_node_hands_over_all_writes() {
-    operate(eventual_plan(3), async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(eventual_plan(3), async |service, _, _| {
+        let cluster = Rc::clone(service);
         let writer = spawn(async move {
-            let page = page_on(&service, 3);
+            let page = page_on(&cluster, 3);
             let mut acknowledged = 0;
             loop {
-                let members = service.status(1, "pages").expect("it is hosted").membership;
+                let members = cluster.status(1, "pages").expect("it is hosted").membership;
                 let is_removed = members.is_retired(node_id(3));
                 if is_removed {
                     let links = [(1, 3), (2, 3), (3, 1), (3, 2)];
-                    service.machines.network.partition(&links, PartitionMode::Lose);
+                    cluster.machines.network.partition(&links, PartitionMode::Lose);
                 }
                 acknowledged += i64::from(page.visit().write(Level::One).await.is_ok());
                 if is_removed {
@@ -131,9 +131,9 @@ fn removed_eventual_node_hands_over_all_writes() {
                 sleep(Duration::from_millis(1)).await;
             }
         });
-        complete_at(&stage.service, 1, &removal(3)).await;
+        complete_at(service, 1, &removal(3)).await;
         let acknowledged = writer.await.expect("the writer ends");
-        let stored = page_on(&stage.service, 1).visits().read(Level::All).await.expect("both run");
+        let stored = page_on(service, 1).visits().read(Level::All).await.expect("both run");
         assert!(
             acknowledged > 0 && stored >= acknowledged,
             "{stored} of {acknowledged} writes are left"
@@ -145,34 +145,31 @@ fn removed_eventual_node_hands_over_all_writes() {
 // gets a vote in eventual groups, although the node was only a learner there by then.
 #[test]
 fn node_is_replaced_after_an_abandoned_removal() {
-    operate(eventual_plan(3), async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(eventual_plan(3), async |service, operator, _| {
         while service.status(1, "pages").expect("it is hosted").membership.is_voter(node_id(3)) {
-            assert!(!request_at(&service, 1, &removal(3)).await.expect("it is allowed").done);
+            assert!(!request_at(service, 1, &removal(3)).await.expect("it is allowed").done);
         }
         service.give_up(3);
         for _ in 0..20 {
-            assert!(!request_at(&service, 1, &removal(3)).await.expect("it is allowed").done);
+            assert!(!request_at(service, 1, &removal(3)).await.expect("it is allowed").done);
         }
-        stage.replace(3, 1).await;
+        operator.replace(3, 1).await;
     });
 }
 
 /// Replaces a running node by one with a slow link, and waits at the old node.
 fn replace_by_slow_node(protocol: Protocol) {
-    operate(Plan { protocol, ..Plan::lean(4) }, async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(Plan { protocol, ..Plan::lean(4) }, async |service, operator, _| {
         for name in 1..=20 {
             add_name(&service.running(1), name).await;
         }
-        let change =
-            stage.operator.prepare_change(Action::ReplaceRunning, 1).expect("it is allowed");
+        let change = operator.prepare_change(Action::ReplaceRunning, 1).expect("it is allowed");
         if service.has_keys() {
-            super::super::owners::approve_everywhere(&service);
+            super::super::owners::approve_everywhere(service);
         }
         service.await_host(5).await;
         service.machines.network.set_rate(5, Some(8_000));
-        complete_at(&service, 1, &change).await;
+        complete_at(service, 1, &change).await;
         assert!(service.running(5).is_ready(), "the new node does not serve");
         service.give_up(1);
         service.give_up(2);
@@ -194,17 +191,15 @@ fn new_node_serves_when_its_replacement_is_done() {
 // and its successor then knows that it was removed.
 #[test]
 fn only_node_is_replaced_over_a_slow_link() {
-    operate(Plan { keys: 1, ..Plan::calm(1) }, async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(Plan { keys: 1, ..Plan::calm(1) }, async |service, operator, _| {
         let key = service.keys()[0];
-        callers::grow(&service, &service.running(1), key, 200_000).await;
-        let change =
-            stage.operator.prepare_change(Action::ReplaceRunning, 1).expect("it is allowed");
+        callers::grow(service, &service.running(1), key, 200_000).await;
+        let change = operator.prepare_change(Action::ReplaceRunning, 1).expect("it is allowed");
         service.await_host(2).await;
         service.machines.network.set_rate(2, Some(50_000));
-        complete_at(&service, 1, &change).await;
+        complete_at(service, 1, &change).await;
         service.give_up(1);
-        let account = callers::account(&service, &service.running(2).handles.families, key);
+        let account = callers::account(service, &service.running(2).handles.families, key);
         account.end().await.expect("the new node serves alone");
         let peers = service.running(2).shared().identity.peer_table.peers();
         assert!(peers.get(&node_id(1)).is_some_and(|peer| peer.removed), "{peers:?}");
@@ -214,19 +209,18 @@ fn only_node_is_replaced_over_a_slow_link() {
 // Goal: `add` is not done while the new node is down, although the groups need no answer from it.
 #[test]
 fn learner_that_is_down_is_not_added() {
-    operate(Plan::lean(3), async |stage| {
-        let service = Rc::clone(&stage.service);
-        let add = stage.operator.start_joining(service.setup(1), MemberRole::Learner);
+    operate(Plan::lean(3), async |service, operator, _| {
+        let add = operator.start_joining(service.setup(1), MemberRole::Learner);
         while !service.status(1, NAMES).expect("it is hosted").membership.is_member(node_id(4)) {
-            request_at(&service, 1, &add).await.expect("it is allowed");
+            request_at(service, 1, &add).await.expect("it is allowed");
         }
         service.machines.crash(4, false);
         for _ in 0..10 {
-            let progress = request_at(&service, 1, &add).await.expect("it is allowed");
+            let progress = request_at(service, 1, &add).await.expect("it is allowed");
             assert!(!progress.done, "the new node does not serve");
         }
         service.bring_back(4).await;
-        stage.operator.change_members(add).await;
+        operator.change_members(add).await;
     });
 }
 
@@ -241,17 +235,16 @@ fn committed_change_is_no_proof_that_the_new_node_serves() {
 #[test]
 fn margin_follows_flexible_quorums() {
     let plan = Plan { protocol: Protocol::MultiPaxos, quorums: Some((4, 2)), ..Plan::lean(5) };
-    operate(plan, async |stage| {
-        let service = Rc::clone(&stage.service);
-        let effect = preview(&service, removal(5)).await.expect("it is allowed");
+    operate(plan, async |service, operator, _| {
+        let effect = preview(service, removal(5)).await.expect("it is allowed");
         assert_eq!(effect, "removing n5 leaves 4 of 4: one more failure stops writes");
 
         service.machines.crash(4, false);
         sleep(service.plan.election_timeout() * 2).await;
-        assert_eq!(preview(&service, removal(5)).await.unwrap_err().code(), Code::NoMajority);
+        assert_eq!(preview(service, removal(5)).await.unwrap_err().code(), Code::NoMajority);
 
-        stage.remove(4).await;
-        let findings = doctor_at_once(&service, 1).await;
+        operator.change_members(removal(4)).await;
+        let findings = doctor_at_once(service, 1).await;
         assert!(findings.contains("needs all 4 voters"), "{findings}");
     });
 }
@@ -259,8 +252,8 @@ fn margin_follows_flexible_quorums() {
 // Goal: a region has three replicas, so it survives only one failure in a cluster of any size.
 #[test]
 fn margin_names_the_weakest_region() {
-    operate(Plan { sharding: Sharding::Hash, keys: 1, ..Plan::calm(6) }, async |stage| {
-        let effect = preview(&stage.service, removal(6)).await.expect("it is allowed");
+    operate(Plan { sharding: Sharding::Hash, keys: 1, ..Plan::calm(6) }, async |service, _, _| {
+        let effect = preview(service, removal(6)).await.expect("it is allowed");
         assert!(effect.contains("has 3 of 3: it survives one more failure"), "{effect}");
     });
 }
@@ -275,10 +268,9 @@ fn removal_names_a_later_lack_of_room() {
         split_bytes: 1 << 20,
         ..Plan::calm(3)
     };
-    operate(plan, async |stage| {
-        let service = Rc::clone(&stage.service);
-        stage.add_voter().await;
-        stage.await_regions(|list| !list.regions.is_empty()).await;
+    operate(plan, async |service, operator, _| {
+        operator.add_voter().await;
+        await_regions(service, |list| !list.regions.is_empty()).await;
         for region in describe_regions(&service.running(1).shared(), None).regions {
             eventually("a move off the small node", async || {
                 let name = region.name.clone();
@@ -291,43 +283,41 @@ fn removal_names_a_later_lack_of_room() {
             })
             .await;
         }
-        stage.operator.pause_any_driver(true).await;
-        let begun = request_at(&service, 2, &removal(1)).await.expect("the regions still fit");
+        operator.pause_any_driver(true).await;
+        let begun = request_at(service, 2, &removal(1)).await.expect("the regions still fit");
         assert!(!begun.done);
 
         let too_much = 2 * SMALL_CAPACITY as usize;
-        callers::grow(&service, &service.running(2), service.keys()[0], too_much).await;
-        stage.await_regions(|list| list.regions.iter().any(|row| row.bytes > SMALL_CAPACITY)).await;
-        stage.operator.pause_any_driver(false).await;
+        callers::grow(service, &service.running(2), service.keys()[0], too_much).await;
+        await_regions(service, |list| list.regions.iter().any(|row| row.bytes > SMALL_CAPACITY))
+            .await;
+        operator.pause_any_driver(false).await;
         eventually("the reason", async || {
-            let waiting = request_at(&service, 2, &removal(1)).await.expect("the drain goes on");
+            let waiting = request_at(service, 2, &removal(1)).await.expect("the drain goes on");
             let has_reason = waiting.effect.contains("no other node has room");
             if has_reason { Ok(()) } else { Err(waiting.effect) }
         })
         .await;
 
         service.reconfigure(3, |setup| setup.has_raised_capacity = true).await;
-        complete_at(&service, 2, &removal(1)).await;
+        complete_at(service, 2, &removal(1)).await;
     });
 }
 
 // Goal: a witness adds nothing to the margin of an eventual group, and no voter turns into one.
 #[test]
 fn margin_of_an_eventual_group_ignores_witnesses() {
-    operate(eventual_plan(2), async |stage| {
-        let service = Rc::clone(&stage.service);
-        let add = stage.operator.start_joining(service.setup(1), MemberRole::Witness);
+    operate(eventual_plan(2), async |service, operator, _| {
+        let add = operator.start_joining(service.setup(1), MemberRole::Witness);
         service.await_host(3).await;
-        let effect = preview(&service, add.clone()).await.expect("it is allowed");
+        let effect = preview(service, add.clone()).await.expect("it is allowed");
         assert!(effect.contains("stops writes at the level `quorum` (in pages)"), "{effect}");
-        stage.operator.change_members(add).await;
-        let findings = doctor_at_once(&service, 1).await;
+        operator.change_members(add).await;
+        let findings = doctor_at_once(service, 1).await;
         assert!(findings.contains("a quorum of pages needs all 2 voters"), "{findings}");
 
-        let address = address(2).to_string();
-        let mistaken =
-            MembershipRequest::Add { node: node_id(2), address, role: MemberRole::Witness };
-        let refusal = preview(&service, mistaken).await.unwrap_err();
+        let mistaken = addition(2, MemberRole::Witness);
+        let refusal = preview(service, mistaken).await.unwrap_err();
         assert!(refusal.to_string().contains("would drop its data"), "{refusal}");
     });
 }
@@ -335,11 +325,10 @@ fn margin_of_an_eventual_group_ignores_witnesses() {
 // Goal: the client of an eventual family leaves a witness, and each of its commands runs once.
 #[test]
 fn eventual_client_leaves_a_witness() {
-    operate(eventual_plan(2), async |stage| {
-        let service = Rc::clone(&stage.service);
-        let add = stage.operator.start_joining(service.setup(1), MemberRole::Witness);
-        stage.operator.change_members(add).await;
-        let page = connect_to_page(&service, 3).await;
+    operate(eventual_plan(2), async |service, operator, _| {
+        let add = operator.start_joining(service.setup(1), MemberRole::Witness);
+        operator.change_members(add).await;
+        let page = connect_to_page(service, 3).await;
         let totals = join_all((0..3).map(async |_| page.visit().await)).await;
         assert_eq!(totals, [Ok(1), Ok(2), Ok(3)]);
     });
@@ -348,29 +337,27 @@ fn eventual_client_leaves_a_witness() {
 // Goal: the client of an eventual family leaves a node whose disk is full.
 #[test]
 fn eventual_client_leaves_a_full_disk() {
-    operate(eventual_plan(3), async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(eventual_plan(3), async |service, _, _| {
         service.machines.disk(3).set_full(true);
         let mut visits = 0;
-        while page_on(&service, 3).visit().await.err().map(|error| error.code())
+        while page_on(service, 3).visit().await.err().map(|error| error.code())
             != Some(Code::StorageFull)
         {
             visits += 1;
             assert!(visits < 10_000, "the journal still has room");
         }
-        assert_eq!(connect_to_page(&service, 3).await.visit().await, Ok(1));
+        assert_eq!(connect_to_page(service, 3).await.visit().await, Ok(1));
     });
 }
 
 // Goal: a node whose disk stalls is not blocked by the addition of a member.
 #[test]
 fn stalled_disk_blocks_no_actor_during_a_change() {
-    operate(Plan { threads: 1, ..eventual_plan(3) }, async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(Plan { threads: 1, ..eventual_plan(3) }, async |service, operator, _| {
         sleep(Duration::from_secs(3)).await;
         service.machines.disk(3).set_sync_delay(Duration::from_secs(10));
-        let add = stage.operator.start_joining(service.setup(1), MemberRole::Learner);
-        complete_at(&service, 1, &add).await;
+        let add = operator.start_joining(service.setup(1), MemberRole::Learner);
+        complete_at(service, 1, &add).await;
         let stalled = service.running(3);
         eventually("the first contact", async || {
             let peers = stalled.shared().identity.peer_table.peers();
@@ -385,10 +372,10 @@ fn stalled_disk_blocks_no_actor_during_a_change() {
 // Goal: the status has the versions of the present members, so that `doctor` blames no removed node.
 #[test]
 fn versions_are_those_of_the_present_members() {
-    operate(Plan::lean(3), async |stage| {
-        stage.replace(3, 1).await;
+    operate(Plan::lean(3), async |service, operator, _| {
+        operator.replace(3, 1).await;
         eventually("the versions", async || {
-            let status = stage.service.running(1).ask(async |node| describe_node(&node)).await;
+            let status = service.running(1).ask(async |node| describe_node(&node)).await;
             let nodes = Vec::from_iter(status.groups[0].versions.keys().copied());
             if nodes == [1, 2, 4] { Ok(()) } else { Err(format!("{nodes:?}")) }
         })
@@ -399,11 +386,10 @@ fn versions_are_those_of_the_present_members() {
 // Goal: a node of the previous release may join until the groups have switched, and not afterwards.
 #[test]
 fn outdated_node_cannot_join_after_the_switch() {
-    operate(Plan { begins_outdated: true, ..eventual_plan(1) }, async |stage| {
-        let service = Rc::clone(&stage.service);
-        let add = stage.operator.start_joining(service.setup(1), MemberRole::Voter);
+    operate(Plan { begins_outdated: true, ..eventual_plan(1) }, async |service, operator, _| {
+        let add = operator.start_joining(service.setup(1), MemberRole::Voter);
         service.await_host(2).await;
-        preview(&service, add.clone()).await.expect("both have the same release");
+        preview(service, add.clone()).await.expect("both have the same release");
         service.reconfigure(1, |setup| setup.release.is_outdated = false).await;
         service.await_host(1).await;
         eventually("the switch", async || {
@@ -413,7 +399,7 @@ fn outdated_node_cannot_join_after_the_switch() {
             status.groups.iter().all(has_switched).then_some(()).ok_or_else(String::new)
         })
         .await;
-        let refusal = preview(&service, add).await.expect_err("it is refused");
+        let refusal = preview(service, add).await.expect_err("it is refused");
         assert_eq!(refusal.code(), Code::CannotJoin);
         assert!(refusal.message().contains("an earlier release"), "{refusal}");
     });
@@ -422,10 +408,9 @@ fn outdated_node_cannot_join_after_the_switch() {
 // Goal: `add --learner` of a voter does not claim that the node is a learner.
 #[test]
 fn voter_is_not_reported_as_a_learner() {
-    operate(Plan::lean(3), async |stage| {
-        let address = address(2).to_string();
-        let add = MembershipRequest::Add { node: node_id(2), address, role: MemberRole::Learner };
-        let effect = preview(&stage.service, add).await.expect("it is harmless");
+    operate(Plan::lean(3), async |service, _, _| {
+        let add = addition(2, MemberRole::Learner);
+        let effect = preview(service, add).await.expect("it is harmless");
         assert_eq!(effect, format!("n2 stays a voter of {NAMES}; `demote` makes it a learner"));
     });
 }
@@ -433,27 +418,25 @@ fn voter_is_not_reported_as_a_learner() {
 // Goal: `replace` after `remove` is refused, and its advice works.
 #[test]
 fn removed_node_is_not_replaced() {
-    operate(Plan::lean(3), async |stage| {
-        stage.remove(3).await;
-        let add = stage.operator.start_joining(stage.service.setup(1), MemberRole::Voter);
-        let address = address(4).to_string();
-        let replace = MembershipRequest::Replace { dead: node_id(3), new: node_id(4), address };
-        let refusal = request_at(&stage.service, 1, &replace).await.err().expect("it is refused");
+    operate(Plan::lean(3), async |service, operator, _| {
+        operator.change_members(removal(3)).await;
+        let add = operator.start_joining(service.setup(1), MemberRole::Voter);
+        let replace = replacement(3, 4);
+        let refusal = request_at(service, 1, &replace).await.err().expect("it is refused");
         assert!(refusal.to_string().contains("`add 4`"), "{refusal}");
-        stage.operator.change_members(add).await;
+        operator.change_members(add).await;
     });
 }
 
 // Goal: during an update that adds a family, a node without that family removes no member.
 #[test]
 fn node_that_lacks_a_group_refuses_a_removal() {
-    operate(Plan { keys: 0, ..Plan::calm(4) }, async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(Plan { keys: 0, ..Plan::calm(4) }, async |service, _, _| {
         service.reconfigure(1, |setup| setup.release.lacks_family = true).await;
-        await_service(&service).await;
-        let refusal = request_at(&service, 1, &removal(4)).await.err().expect("it is refused");
+        await_service(service).await;
+        let refusal = request_at(service, 1, &removal(4)).await.err().expect("it is refused");
         assert!(refusal.to_string().contains("send the request to n2"), "{refusal}");
-        let progress = request_at(&service, 2, &removal(4)).await.expect("it is allowed");
+        let progress = request_at(service, 2, &removal(4)).await.expect("it is allowed");
         assert!(progress.groups.iter().flatten().any(|part| part.group == "right.1-of-1"));
     });
 }
@@ -461,18 +444,17 @@ fn node_that_lacks_a_group_refuses_a_removal() {
 // Goal: a family that no node has hosted during a replacement follows it when that is repeated.
 #[test]
 fn soak_family_that_returns_follows_a_repeated_change() {
-    operate(Plan::calm(3), async |stage| {
-        let service = Rc::clone(&stage.service);
+    operate(Plan::calm(3), async |service, operator, _| {
         for node in service.nodes() {
             service.reconfigure(node, |setup| setup.release.lacks_family = true).await;
         }
-        stage.replace(3, 1).await;
+        operator.replace(3, 1).await;
         for node in service.nodes() {
             service.reconfigure(node, |setup| setup.release.lacks_family = false).await;
         }
         service.await_host(4).await;
-        complete_at(&service, 1, &stage.operator.past_changes[0]).await;
-        await_service(&service).await;
+        complete_at(service, 1, &operator.past_changes[0]).await;
+        await_service(service).await;
     });
 }
 
@@ -484,8 +466,7 @@ fn simultaneous_removals_take_turns() {
 }
 
 fn remove_all_at_once(groups: u64) {
-    operate(Plan { groups, keys: 0, ..Plan::calm(3) }, async |stage| {
-        let service = &stage.service;
+    operate(Plan { groups, keys: 0, ..Plan::calm(3) }, async |service, _, _| {
         let remove_itself = |node| async move {
             for _ in 0..10 {
                 request_at(service, node, &removal(node)).await.ok();
@@ -510,17 +491,12 @@ fn remove_all_at_once(groups: u64) {
 #[test]
 fn voter_that_does_not_fit_the_quorums_is_refused() {
     let plan = Plan { protocol: Protocol::MultiPaxos, quorums: Some((3, 1)), ..Plan::lean(3) };
-    operate(plan, async |stage| {
-        let new = stage.service.start_new_node(stage.service.setup(1));
-        stage.service.await_host(new).await;
-        let add = |role| MembershipRequest::Add {
-            node: node_id(new),
-            address: address(new).to_string(),
-            role,
-        };
-        let refusal = preview(&stage.service, add(MemberRole::Voter)).await.unwrap_err();
+    operate(plan, async |service, _, _| {
+        let new = service.start_new_node(service.setup(1));
+        service.await_host(new).await;
+        let refusal = preview(service, addition(new, MemberRole::Voter)).await.unwrap_err();
         assert_eq!(refusal.code(), Code::BadChange, "{refusal}");
-        preview(&stage.service, add(MemberRole::Learner)).await.expect("a learner has no vote");
+        preview(service, addition(new, MemberRole::Learner)).await.expect("a learner has no vote");
     });
 }
 
@@ -539,8 +515,7 @@ fn healthy_replica_stays_beside_a_diverged_one() {
 // Method: Multi-Paxos, whose roles do not notice a stall themselves.
 #[test]
 fn healthy_node_stays_beside_a_stalled_disk() {
-    operate(Plan { protocol: Protocol::MultiPaxos, ..Plan::lean(3) }, async |stage| {
-        let service = &stage.service;
+    operate(Plan { protocol: Protocol::MultiPaxos, ..Plan::lean(3) }, async |service, _, _| {
         service.machines.disk(3).set_sync_delay(Duration::from_secs(120));
         // The first write keeps the disk busy, and the second one has to wait.
         for name in 1..=2 {
@@ -564,8 +539,7 @@ fn healthy_node_stays_beside_a_stalled_disk() {
 // Goal: a stalled disk does not count for the margin although no group has written to it.
 #[test]
 fn stall_of_an_idle_disk_is_found() {
-    operate(Plan::lean(3), async |stage| {
-        let service = &stage.service;
+    operate(Plan::lean(3), async |service, _, _| {
         sleep(Duration::from_secs(10)).await;
         service.machines.disk(3).set_sync_delay(Duration::from_secs(20));
         // A simulated disk delays what follows a sync, so the first probe still ends in time.
@@ -647,9 +621,9 @@ fn node_without_versions_stores_a_refusal() {
 // a restart. A change that is asked of it would otherwise be checked against the first members.
 #[test]
 fn restarted_node_knows_the_members_once_it_has_caught_up() {
-    operate(Plan { protocol: Protocol::MultiPaxos, ..Plan::calm(3) }, async |stage| {
-        stage.add_voter().await;
-        let service = &stage.service;
+    let plan = Plan { protocol: Protocol::MultiPaxos, ..Plan::calm(3) };
+    operate(plan, async |service, operator, _| {
+        operator.add_voter().await;
         // Each restart has another distance to the first tick.
         for _ in 0..10 {
             sleep(Duration::from_millis(1_013)).await;

@@ -41,7 +41,7 @@ use tracing::Level;
 use super::{
     callers::{Callers, Work, audit},
     on_disk,
-    operator::Operator,
+    operator::{Operator, removal, replacement},
     plan::Plan,
     program::{EPAXOS_GROUP, LEDGER, Ledger},
     rest::{self, eventually, served},
@@ -63,27 +63,22 @@ use crate::{
     },
     testing::virtual_time::{
         faults::Cluster,
-        network::{Odds, PartitionMode, address},
+        network::{Odds, PartitionMode},
         random::Random,
     },
 };
 
-/// What a scenario works with.
-struct Stage {
-    service: Rc<Service>,
-    operator: Operator,
-    random: Random,
-}
-
 /// Runs a scenario while callers work, and then makes the checks with which each search ends.
-fn play(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
+fn play(
+    plan: Plan,
+    scenario: impl AsyncFnOnce(&Rc<Service>, &mut Operator, &mut Random) + 'static,
+) {
     run(plan, async |service, mut random| {
         let callers = Callers::start(&service, random.fork());
-        let operator = Operator::new(&service, random.fork());
-        let mut stage = Stage { service, operator, random };
-        scenario(&mut stage).await;
+        let mut operator = Operator::new(&service, random.fork());
+        scenario(&service, &mut operator, &mut random).await;
         callers.stop().await;
-        rest::check(&stage.service, &mut stage.random).await;
+        rest::check(&service, &mut random).await;
     });
 }
 
@@ -96,56 +91,33 @@ pub(super) fn run(plan: Plan, script: impl AsyncFnOnce(Rc<Service>, Random) + 's
     }
 }
 
-impl Stage {
-    async fn add_voter(&mut self) {
-        let setup = self.service.setup(self.service.nodes()[0]);
-        let change = self.operator.start_joining(setup, MemberRole::Voter);
-        self.operator.change_members(change).await;
-    }
+fn crash_and_restart_any(service: &Rc<Service>, random: &mut Random) {
+    let node = random.pick(&service.nodes());
+    service.machines.crash(node, false);
+    service.restart(node);
+}
 
-    async fn remove(&mut self, node: u64) {
-        self.operator.change_members(MembershipRequest::Remove { node: node_id(node) }).await;
-    }
+/// Waits until each region rests on three running nodes, and the list `is_wanted`.
+async fn await_regions(service: &Service, is_wanted: impl Fn(&RegionList) -> bool) {
+    eventually("the placement of regions", async || {
+        let host = service.hosts().pop().ok_or("no node runs")?;
+        let list = describe_regions(&host.shared(), None);
+        let are_whole = list.regions.iter().all(|region| {
+            let all_run = region.nodes.iter().all(|node| service.host(*node).is_some());
+            all_run && region.nodes.len() == 3 && region.leader.is_some() && region.moving.is_none()
+        });
+        if are_whole && !list.regions.is_empty() && is_wanted(&list) {
+            return Ok(());
+        }
+        Err(serde_json::to_string(&list.nodes).expect("it has plain values"))
+    })
+    .await;
+}
 
-    /// Replaces a node by one like `model`.
-    async fn replace(&mut self, dead: u64, model: u64) {
-        let new = self.service.start_successor_of(Some(dead), self.service.setup(model));
-        let address = address(new).to_string();
-        let change = MembershipRequest::Replace { dead: node_id(dead), new: node_id(new), address };
-        self.operator.change_members(change).await;
-    }
-
-    fn crash_and_restart_any(&mut self) {
-        let node = self.random.pick(&self.service.nodes());
-        self.service.machines.crash(node, false);
-        self.service.restart(node);
-    }
-
-    /// Waits until each region rests on three running nodes, and the list `is_wanted`.
-    async fn await_regions(&self, is_wanted: impl Fn(&RegionList) -> bool) {
-        eventually("the placement of regions", async || {
-            let host = self.service.hosts().pop().ok_or("no node runs")?;
-            let list = describe_regions(&host.shared(), None);
-            let are_whole = list.regions.iter().all(|region| {
-                let all_run = region.nodes.iter().all(|node| self.service.host(*node).is_some());
-                all_run
-                    && region.nodes.len() == 3
-                    && region.leader.is_some()
-                    && region.moving.is_none()
-            });
-            if are_whole && !list.regions.is_empty() && is_wanted(&list) {
-                return Ok(());
-            }
-            Err(serde_json::to_string(&list.nodes).expect("it has plain values"))
-        })
-        .await;
-    }
-
-    async fn check_money(&self) {
-        let host = self.service.hosts().swap_remove(0);
-        let read_all = async || audit(&self.service, &host.handles.families).await;
-        served("a transaction over all accounts", read_all).await;
-    }
+async fn check_money(service: &Service) {
+    let host = service.hosts().swap_remove(0);
+    let read_all = async || audit(service, &host.handles.families).await;
+    served("a transaction over all accounts", read_all).await;
 }
 
 // Goal: regions and leaders spread evenly over new nodes and over zones, survive the loss of a zone,
@@ -169,30 +141,30 @@ fn soak_cluster_grows_to_nine_nodes_and_shrinks_again() {
         let zones = |nodes: &[u64]| BTreeSet::from_iter(nodes.iter().copied().map(zone_of)).len();
         is_even && list.regions.iter().all(|region| zones(&region.nodes) == 3)
     };
-    play(plan, async move |stage| {
+    play(plan, async move |service, operator, random| {
         for _ in 4..=9 {
-            stage.add_voter().await;
-            stage.crash_and_restart_any();
+            operator.add_voter().await;
+            crash_and_restart_any(service, random);
         }
-        stage.await_regions(is_spread).await;
+        await_regions(service, is_spread).await;
 
-        stage.operator.pause_any_driver(true).await;
+        operator.pause_any_driver(true).await;
         for node in [3, 6, 9] {
-            stage.service.machines.crash(node, false);
+            service.machines.crash(node, false);
         }
-        stage.check_money().await;
-        stage.service.restart(3);
-        stage.service.restart(6);
-        stage.operator.pause_any_driver(false).await;
-        stage.await_regions(|_| true).await;
+        check_money(service).await;
+        service.restart(3);
+        service.restart(6);
+        operator.pause_any_driver(false).await;
+        await_regions(service, |_| true).await;
 
-        stage.remove(9).await;
+        operator.change_members(removal(9)).await;
         for node in 1..=5 {
-            stage.operator.drain(node).await.ok();
-            stage.crash_and_restart_any();
-            stage.remove(node).await;
+            operator.drain(node).await.ok();
+            crash_and_restart_any(service, random);
+            operator.change_members(removal(node)).await;
         }
-        stage.await_regions(|_| true).await;
+        await_regions(service, |_| true).await;
     });
 }
 
@@ -200,31 +172,29 @@ fn soak_cluster_grows_to_nine_nodes_and_shrinks_again() {
 // Method: the request is made before the new node has hosted anything, and is not repeated.
 #[test]
 fn only_node_is_replaced_by_one_that_still_starts() {
-    play(Plan { work: vec![Work::Decision], ..Plan::calm(1) }, async |stage| {
-        let service = Rc::clone(&stage.service);
+    play(Plan { work: vec![Work::Decision], ..Plan::calm(1) }, async |service, operator, _| {
         eventually("a decision", async || {
             service.model.borrow().decisions().pop_first().ok_or_else(|| "none is made".to_owned())
         })
         .await;
         let first = service.hosts().swap_remove(0);
         let new = service.start_new_node(service.setup(1));
-        let address = address(new).to_string();
-        let change = MembershipRequest::Replace { dead: node_id(1), new: node_id(new), address };
+        let change = replacement(1, new);
         let patience = Duration::from_secs(30);
         let replace =
             first.ask(async move |node| changes::carry_out(&node, &change, None, patience).await);
         assert!(replace.await.unwrap().done);
         service.give_up(1);
-        stage.add_voter().await;
-        stage.add_voter().await;
+        operator.add_voter().await;
+        operator.add_voter().await;
     });
 }
 
 // Goal: a query is answered although its group had no members yet when it was sent.
 #[test]
 fn first_query_of_a_new_group_is_answered() {
-    play(Plan { sharding: Sharding::Hash, ..Plan::calm(3) }, async |stage| {
-        let queries = stage.service.hosts().into_iter().map(async |host| {
+    play(Plan { sharding: Sharding::Hash, ..Plan::calm(3) }, async |service, _, _| {
+        let queries = service.hosts().into_iter().map(async |host| {
             let node = host.handles.node.clone();
             let query = async move { node.host::<Ledger>("later").await?.latest().await };
             assert_eq!(host.process.run(query).await.unwrap().unwrap(), 0);
@@ -237,8 +207,7 @@ fn first_query_of_a_new_group_is_answered() {
 // node whose address it has.
 #[test]
 fn new_node_waits_at_the_address_of_a_dead_one() {
-    play(Plan::calm(3), async |stage| {
-        let service = Rc::clone(&stage.service);
+    play(Plan::calm(3), async |service, operator, _| {
         sleep(Duration::from_secs(5)).await;
         service.give_up(3);
         let new = service.start_new_node(service.setup(1));
@@ -247,7 +216,7 @@ fn new_node_waits_at_the_address_of_a_dead_one() {
         let waiting = service.hosts()[0].shared().identity.peer_table.waiting();
         let address = waiting.get(&node_id(new)).expect("the new node waits").clone();
         let change = MembershipRequest::Replace { dead: node_id(3), new: node_id(new), address };
-        stage.operator.change_members(change).await;
+        operator.change_members(change).await;
     });
 }
 
@@ -263,8 +232,7 @@ fn outdated_plan(protocol: Protocol, nodes: u64) -> Plan {
 }
 
 /// Loses node 3, updates the others to a release that converts the states, and replaces node 3.
-async fn replace_during_update(stage: &mut Stage) {
-    let service = Rc::clone(&stage.service);
+async fn replace_during_update(service: &Rc<Service>, operator: &mut Operator, _: &mut Random) {
     sleep(Duration::from_secs(3)).await;
     service.give_up(3);
     for node in service.nodes() {
@@ -274,7 +242,7 @@ async fn replace_during_update(stage: &mut Stage) {
         });
         updating.await;
     }
-    stage.replace(3, 1).await;
+    operator.replace(3, 1).await;
     eventually("the new version of the framework", async || {
         let groups = service.hosts()[0].shared().groups.all().into_values();
         let versions = Vec::from_iter(groups.map(|group| group.log.status.versions().framework));
@@ -295,29 +263,30 @@ fn pbft_replaces_a_node_that_died_during_an_update() {
 #[test]
 fn all_founders_under_pbft_are_replaced() {
     let plan = Plan { protocol: Protocol::Pbft, liar: Some(1), ..Plan::calm(4) };
-    play(Plan { work: vec![Work::Note, Work::Decision], ..plan }, async |stage| {
+    play(Plan { work: vec![Work::Note, Work::Decision], ..plan }, async |service, operator, _| {
         sleep(Duration::from_secs(3)).await;
-        stage.operator.rotate_key(2);
-        stage.operator.finish().await;
+        operator.rotate_key(2);
+        operator.finish().await;
         for dead in 1..=4 {
-            stage.service.give_up(dead);
-            stage.replace(dead, dead + 1).await;
+            service.give_up(dead);
+            operator.replace(dead, dead + 1).await;
             sleep(Duration::from_secs(2)).await;
         }
-        let group = stage.service.hosts()[0].shared().catalog.group(LEDGER).expect("it is hosted");
+        let group = service.hosts()[0].shared().catalog.group(LEDGER).expect("it is hosted");
         assert_eq!(group.status().membership.describe(), "5 6 7 8");
     });
 }
 
 /// Replaces the node that leads the directory, and keeps it running until the change is done.
-fn replace_leader_of_directory(protocol: Protocol, after: Duration) {
-    play(Plan { protocol, work: vec![Work::Note], ..Plan::calm(4) }, async move |stage| {
-        sleep(after).await;
-        let node = stage.service.hosts()[0].shared();
+fn replace_leader_of_directory(protocol: Protocol) {
+    let plan = Plan { protocol, work: vec![Work::Note], ..Plan::calm(4) };
+    play(plan, async |service, operator, _| {
+        sleep(Duration::from_secs(3)).await;
+        let node = service.hosts()[0].shared();
         let status = node.directory.as_ref().and_then(|directory| directory.status());
         let leader = status.and_then(|status| status.leader).expect("the directory has a leader");
-        let replacement = stage.replace(leader.number(), leader.number());
-        let ended = tokio::time::timeout(Duration::from_secs(20), replacement).await;
+        let replacing = operator.replace(leader.number(), leader.number());
+        let ended = tokio::time::timeout(Duration::from_secs(20), replacing).await;
         ended.expect("a change of members ends");
     });
 }
@@ -326,7 +295,7 @@ fn replace_leader_of_directory(protocol: Protocol, after: Duration) {
 #[test]
 fn running_leader_of_the_directory_is_replaced() {
     for protocol in [Protocol::Raft, Protocol::EPaxos, Protocol::Pbft] {
-        replace_leader_of_directory(protocol, Duration::from_secs(3));
+        replace_leader_of_directory(protocol);
     }
 }
 
@@ -334,17 +303,16 @@ fn running_leader_of_the_directory_is_replaced() {
 #[test]
 fn soak_all_founders_of_a_mixed_cluster_are_replaced() {
     let plan = Plan { protocol: Protocol::Zab, sharding: Sharding::Hash, ..Plan::calm(3) };
-    play(plan, async |stage| {
-        let service = Rc::clone(&stage.service);
+    play(plan, async |service, operator, _| {
         for node in service.nodes() {
             service.reconfigure(node, |setup| setup.release.has_epaxos_group = true).await;
         }
         for dead in 1..=3 {
             sleep(Duration::from_secs(5)).await;
             service.give_up(dead);
-            stage.replace(dead, dead + 1).await;
+            operator.replace(dead, dead + 1).await;
         }
-        rest::await_service(&service).await;
+        rest::await_service(service).await;
         let group = service.hosts()[0].shared().catalog.group(EPAXOS_GROUP).expect("it is hosted");
         assert_eq!(group.status().membership.describe(), "4 5 6");
     });
@@ -354,16 +322,15 @@ fn soak_all_founders_of_a_mixed_cluster_are_replaced() {
 // backups possible. It begins when the learner has become a voter.
 #[test]
 fn soak_new_group_waits_for_members_that_suit_it() {
-    play(Plan { work: vec![Work::NoteOnce], ..Plan::calm(3) }, async |stage| {
-        let service = Rc::clone(&stage.service);
-        stage.operator.add(MemberRole::Learner).await;
+    play(Plan { work: vec![Work::NoteOnce], ..Plan::calm(3) }, async |service, operator, _| {
+        operator.add(MemberRole::Learner).await;
         for node in service.nodes() {
             service.reconfigure(node, |setup| setup.release.has_epaxos_group = true).await;
             sleep(Duration::from_secs(15)).await;
             assert_eq!(service.hosts().iter().filter(|host| host.is_ready()).count(), 4);
         }
-        stage.operator.last_backup().await;
-        stage.operator.change_members(MembershipRequest::Promote { node: node_id(4) }).await;
+        operator.last_backup().await;
+        operator.change_members(MembershipRequest::Promote { node: node_id(4) }).await;
         eventually("the new group", async || {
             let group =
                 service.hosts()[3].shared().catalog.group(EPAXOS_GROUP).expect("it is hosted");
@@ -378,8 +345,7 @@ fn soak_new_group_waits_for_members_that_suit_it() {
 // other groups only for a moment. Later transactions do not lock them at all.
 #[test]
 fn slow_claim_leaves_accounts_free() {
-    play(Plan { groups: 2, work: vec![Work::Decision], ..Plan::calm(3) }, async |stage| {
-        let service = &stage.service;
+    play(Plan { groups: 2, work: vec![Work::Decision], ..Plan::calm(3) }, async |service, _, _| {
         let hosts = service.hosts();
         for host in &hosts[1..] {
             host.shared().groups.stop("left.2-of-2");
@@ -412,8 +378,7 @@ fn pbft_plan() -> Plan {
 // decision shortened it, the group would go through about 20 views a minute.
 #[test]
 fn soak_stalling_pbft_group_settles_in_a_view() {
-    play(pbft_plan(), async |stage| {
-        let service = &stage.service;
+    play(pbft_plan(), async |service, _, _| {
         sleep(Duration::from_secs(5)).await;
         service.machines.crash(1, false);
         service.machines.network.set_odds(Odds { loss: 0, delay: 10, delay_max: 2_500 });
@@ -429,8 +394,7 @@ fn soak_stalling_pbft_group_settles_in_a_view() {
 // Goal: no PBFT node is ready if each hears a quorum, but no quorum is connected within itself.
 #[test]
 fn pbft_nodes_in_a_ring_are_not_ready() {
-    play(pbft_plan(), async |stage| {
-        let service = &stage.service;
+    play(pbft_plan(), async |service, _, _| {
         for (one, other, ready_count) in [(1, 2, 4), (3, 4, 0)] {
             service.machines.network.partition(&[(one, other), (other, one)], PartitionMode::Lose);
             sleep(Duration::from_secs(5)).await;
@@ -443,8 +407,7 @@ fn pbft_nodes_in_a_ring_are_not_ready() {
 // Goal: on overloaded links, repeated messages leave room for a PBFT group to decide.
 #[test]
 fn soak_overloaded_pbft_group_goes_on() {
-    play(pbft_plan(), async |stage| {
-        let service = &stage.service;
+    play(pbft_plan(), async |service, _, _| {
         let set_rates =
             |rate| (1..=4).for_each(|node| service.machines.network.set_rate(node, rate));
         let applied_commands = || -> u64 {
@@ -465,13 +428,14 @@ fn soak_overloaded_pbft_group_goes_on() {
 #[test]
 fn family_on_disk_is_mended_converted_and_switched() {
     let work = vec![Work::NoteOnce, Work::Transfer, Work::Scan];
-    play(Plan { storage_memory: Some(30_000), work, ..Plan::calm(3) }, async |stage| {
-        on_disk::interrupt_checkpoints(&stage.service, &mut stage.random).await;
-        on_disk::convert_states(&stage.service, &mut stage.random).await;
+    let plan = Plan { storage_memory: Some(30_000), work, ..Plan::calm(3) };
+    play(plan, async |service, _, random| {
+        on_disk::interrupt_checkpoints(service, random).await;
+        on_disk::convert_states(service, random).await;
         for node in [1, 3] {
-            on_disk::switch_storage(&stage.service, node).await;
-            rest::await_service(&stage.service).await;
+            on_disk::switch_storage(service, node).await;
+            rest::await_service(service).await;
         }
-        on_disk::damage_files(&stage.service, &mut stage.random).await;
+        on_disk::damage_files(service, random).await;
     });
 }

@@ -8,18 +8,17 @@ use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::protocols::Protocol,
-    node::operations::membership::request::MembershipRequest,
     testing::virtual_time::{
         random::Random,
         search::{
-            operator::Operator,
+            operator::{Operator, removal},
             overload::{
                 Bottlenecks,
                 callers::{Callers, Load, shop},
                 fairness, hangs, rates, slow_down,
             },
             plan::Plan,
-            service::{Service, node_id},
+            service::Service,
         },
     },
 };
@@ -166,8 +165,8 @@ fn soak_members_change_under_overload() {
         let removing = async {
             sleep(Duration::from_secs(6)).await;
             let mut operator = Operator::new(service, Random::new(0));
-            let removal = operator.change_members(MembershipRequest::Remove { node: node_id(4) });
-            timeout(Duration::from_secs(14), removal).await.expect("the change waits for calm");
+            let change = operator.change_members(removal(4));
+            timeout(Duration::from_secs(14), change).await.expect("the change waits for calm");
         };
         tokio::join!(callers.offer(20_000, Duration::from_secs(20)), removing);
     });

@@ -12,10 +12,7 @@ use super::{
 use crate::{
     config::protocols::Protocol,
     group::calls::call::Call,
-    node::{
-        data_directory::seed::format::Reader,
-        operations::{backup::restore::restore, membership::request::MemberRole},
-    },
+    node::{data_directory::seed::format::Reader, operations::backup::restore::restore},
     replicated::client::Client,
     testing::virtual_time::{
         Inspect,
@@ -71,9 +68,7 @@ fn give_up(service: &Service) {
 
 /// Adds a voter, and returns its id.
 async fn add_voter(service: &Rc<Service>) -> u64 {
-    let mut operator = Operator::new(service, Random::new(0));
-    let change = operator.start_joining(service.setup(service.nodes()[0]), MemberRole::Voter);
-    operator.change_members(change).await;
+    Operator::new(service, Random::new(0)).add_voter().await;
     *service.nodes().last().expect("it was added")
 }
 

@@ -8,11 +8,11 @@ use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::protocols::Protocol,
-    node::operations::membership::request::{MemberRole, MembershipRequest},
+    node::operations::membership::request::MemberRole,
     testing::virtual_time::search::{
         mistakes::settings::{WrongSetting, restart_with, split},
         name_calls::{NameCaller, check_recovery},
-        operator::Operator,
+        operator::{Operator, removal},
         plan::Plan,
         program::NAMES,
         rest::findings_on,
@@ -94,7 +94,7 @@ fn phase1_follows_the_majority_of_the_voters() {
         for (leaving, expected) in [(1, 2), (2, 3)] {
             let change = operator.start_joining(setup.clone(), MemberRole::Voter);
             operator.change_members(change).await;
-            operator.change_members(MembershipRequest::Remove { node: node_id(leaving) }).await;
+            operator.change_members(removal(leaving)).await;
             sleep(Duration::from_secs(5)).await;
             check_recovery(&service).await;
             for host in service.hosts() {

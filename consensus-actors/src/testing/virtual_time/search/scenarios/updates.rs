@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::run;
 use crate::{
     config::protocols::Protocol,
-    node::operations::membership::{changes, request::MembershipRequest},
+    node::operations::membership::changes,
     testing::virtual_time::{
         faults::Cluster,
         name_list::command,
@@ -26,11 +26,11 @@ use crate::{
             aftermath::{JOURNAL_FILES_MAX, journal_files, parked_files},
             divergence::{groups, repair, send},
             meters::{METERS, operation},
-            operator::Operator,
+            operator::{Operator, removal},
             plan::Plan,
             program::{Ledger, LedgerClient, Page},
             rest::{check_releases, eventually, findings_on, within},
-            service::{Service, node_id},
+            service::Service,
         },
     },
 };
@@ -315,7 +315,7 @@ fn paused_epaxos_group_has_a_way_out() {
         sleep(Duration::from_secs(3)).await;
         let host = service.running(1);
         let shared = host.shared();
-        let change = MembershipRequest::Remove { node: node_id(4) };
+        let change = removal(4);
         let patience = Duration::from_secs(30);
         let remove = async move { changes::carry_out(&shared, &change, None, patience).await };
         spawn(async move { drop(host.process.run(remove).await) });
