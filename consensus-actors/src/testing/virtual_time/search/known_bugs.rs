@@ -119,3 +119,21 @@ fn can_show_mutant(mutant: Mutant, plan: &Plan) -> bool {
         _ => mutant.needs_whole_nodes(),
     }
 }
+
+/// Each line is a test that puts a bug back, with the sequence that then fails, and its message.
+/// The first line names the variant of [`KnownBug`], and the type of its bugs.
+macro_rules! found_bugs {
+    (
+        $kind:ident($bugs:ident);
+        $($test:ident: $bug:ident in $sequence:ident, $message:literal;)+
+    ) => {$(
+        #[test]
+        #[should_panic(expected = $message)]
+        fn $test() {
+            use $crate::base::known_bugs::KnownBug;
+            KnownBug::put_back(Some(KnownBug::$kind($bugs::$bug)));
+            $sequence();
+        }
+    )+};
+}
+pub(super) use found_bugs;

@@ -13,10 +13,7 @@ use crate::{
         restore::{Choices, nearest_intact},
         retention,
     },
-    base::{
-        error::Code,
-        known_bugs::{ArchiveBug, KnownBug},
-    },
+    base::{error::Code, known_bugs::ArchiveBug},
     config::protocols::Protocol,
     group::hosted::HostedType,
     testing::virtual_time::{
@@ -28,6 +25,7 @@ use crate::{
             callers::{Callers, Work, account, transfer, write},
             divergence,
             exports::KIND,
+            known_bugs::found_bugs,
             meters::METERS,
             model::{Effect, Key},
             plan::Plan,
@@ -343,18 +341,8 @@ fn doctor_notices_old_backups() {
     });
 }
 
-macro_rules! scenarios_find_bugs {
-    ($($test:ident: $bug:ident in $scenario:ident, $failure:literal;)+) => {$(
-        #[test]
-        #[should_panic(expected = $failure)]
-        fn $test() {
-            KnownBug::put_back(Some(KnownBug::OfArchive(ArchiveBug::$bug)));
-            $scenario();
-        }
-    )+};
-}
-
-scenarios_find_bugs! {
+found_bugs! {
+    OfArchive(ArchiveBug);
     half_transaction_is_found: DoubtIgnored in point_waits_for_transactions, "a point is no moment";
     later_entries_are_found: ReplayPassesPoint in points_are_moments, "a point is no moment";
     early_point_is_found: PointBeforeEntries in gap_leads_to_a_new_base, "is incomplete";

@@ -7,10 +7,7 @@ use tokio::time::sleep;
 use super::{PEOPLE, check_files, erase, erase_and_check, key_of, lose_power, people};
 use crate::{
     answers::HandOverState,
-    base::{
-        error::Result,
-        known_bugs::{ErasureBug, KnownBug},
-    },
+    base::{error::Result, known_bugs::ErasureBug},
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         operations::erasure::ErasureScope,
@@ -21,6 +18,7 @@ use crate::{
         search::{
             archives::station::{SCHEDULE, Station},
             callers::Work,
+            known_bugs::found_bugs,
             mistakes::settings::{WrongSetting, restart_with},
             new_cluster::restore,
             operator::Operator,
@@ -311,19 +309,9 @@ fn old_history_is_dropped_on_request() {
     });
 }
 
-macro_rules! scenarios_find_bugs {
-    ($($test:ident: $bug:ident in $scenario:ident;)+) => {$(
-        #[test]
-        #[should_panic(expected = "an erased address is in")]
-        fn $test() {
-            KnownBug::put_back(Some(KnownBug::OfErasure(ErasureBug::$bug)));
-            $scenario();
-        }
-    )+};
-}
-
-scenarios_find_bugs! {
-    old_snapshot_is_found: SnapshotsKept in values_are_erased;
-    old_journal_is_found: JournalKept in values_are_erased;
-    free_pages_are_found: RowsNotRewritten in rows_are_erased;
+found_bugs! {
+    OfErasure(ErasureBug);
+    old_snapshot_is_found: SnapshotsKept in values_are_erased, "an erased address is in";
+    old_journal_is_found: JournalKept in values_are_erased, "an erased address is in";
+    free_pages_are_found: RowsNotRewritten in rows_are_erased, "an erased address is in";
 }

@@ -11,16 +11,13 @@ use super::{
     split, start_run, theatre,
 };
 use crate::{
-    base::{
-        error::Code,
-        known_bugs::{KnownBug, WorkflowBug},
-        sync::lock,
-    },
+    base::{error::Code, known_bugs::WorkflowBug, sync::lock},
     config::sharding::Sharding,
     testing::virtual_time::{
         faults::Cluster,
         random::Random,
         search::{
+            known_bugs::found_bugs,
             new_cluster,
             operator::{self, Operator},
             plan::Plan,
@@ -35,23 +32,13 @@ use crate::{
 pub(super) const KEY: &str = "run";
 pub(super) const LONG_WAIT: Move = Move::Receive { limit_ms: 3_600_000 };
 
-/// Each line is a test that puts a bug back, with the sequence that then fails, and its message.
-macro_rules! found_bugs {
-    ($($test:ident: $bug:ident, $sequence:ident, $message:literal;)+) => {$(
-        #[test]
-        #[should_panic(expected = $message)]
-        fn $test() {
-            KnownBug::put_back(Some(KnownBug::OfWorkflows(WorkflowBug::$bug)));
-            $sequence();
-        }
-    )+};
-}
-
 found_bugs! {
-    early_step_is_found: StepStartsBeforeCommit, result_is_committed_before_the_next_step,
+    OfWorkflows(WorkflowBug);
+    early_step_is_found: StepStartsBeforeCommit in result_is_committed_before_the_next_step,
         "has built on a result that was lost";
-    changing_key_is_found: StepKeyChanges, one_of_two_attempts_counts, "has two idempotency keys";
-    lost_signal_is_found: EarlySignalLost, restart_keeps_signals_and_changes_keys,
+    changing_key_is_found: StepKeyChanges in one_of_two_attempts_counts,
+        "has two idempotency keys";
+    lost_signal_is_found: EarlySignalLost in restart_keeps_signals_and_changes_keys,
         "differ from the accepted ones";
 }
 
