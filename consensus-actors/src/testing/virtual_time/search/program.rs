@@ -391,21 +391,20 @@ pub(super) async fn host(
     outside: SharedOutside,
     agency: Agency,
 ) -> Result<Handles> {
-    let mut handles = if plan.is_lean {
-        Handles {
-            node,
-            families: Vec::new(),
-            ledger: None,
-            names: None,
-            pages: None,
-            sagas: None,
-            market: None,
-            theatre: None,
-            people: None,
-        }
-    } else {
-        host_bank(node, release, Arc::clone(&outside)).await?
+    let mut handles = Handles {
+        node,
+        families: Vec::new(),
+        ledger: None,
+        names: None,
+        pages: None,
+        sagas: None,
+        market: None,
+        theatre: None,
+        people: None,
     };
+    if !plan.is_lean {
+        host_bank(&mut handles, release, Arc::clone(&outside)).await?;
+    }
     let node = &handles.node;
     if plan.next_release.is_some() {
         super::careless::program::host(node, &plan, release).await?;
@@ -444,14 +443,14 @@ pub(super) async fn host(
 }
 
 /// Hosts the families and the ledger, with their participants, sinks and singleton.
-async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Result<Handles> {
-    let mut families = Vec::new();
+async fn host_bank(handles: &mut Handles, release: Release, outside: SharedOutside) -> Result {
+    let node = &handles.node;
     for name in &FAMILIES[..if release.lacks_family { 1 } else { 2 }] {
         let hosting = node.family::<Account>(*name).each(move |mut group| {
             group.plan.kind = account_type(release);
             if release.is_on_disk { group.storage(Storage::Disk) } else { group }
         });
-        families.push(hosting.await?);
+        handles.families.push(hosting.await?);
     }
     let ledger = node.host::<Ledger>(LEDGER).await?;
     if release.has_later_group {
@@ -460,18 +459,13 @@ async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Resu
     if release.has_epaxos_group {
         node.host::<Ledger>(EPAXOS_GROUP).protocol(Protocol::EPaxos).await?;
     }
-    let pages = match release.has_eventual_family {
-        true => Some(
-            node.family::<Page>("pages")
-                .sharding(Sharding::Fixed)
-                .each(|group| group.protocol(Protocol::Eventual))
-                .await?,
-        ),
-        false => None,
-    };
+    if release.has_eventual_family {
+        let pages = node.family::<Page>("pages").sharding(Sharding::Fixed);
+        handles.pages = Some(pages.each(|group| group.protocol(Protocol::Eventual)).await?);
+    }
 
-    lock(&outside).desks.add_to(&node)?;
-    payments::add_sinks(&node, families.clone(), &outside)?;
+    lock(&outside).desks.add_to(node)?;
+    payments::add_sinks(node, handles.families.clone(), &outside)?;
     let post_office = Arc::clone(&outside);
     node.sink(MAIL, async move |mail| {
         lock(&post_office).mails.insert(mail.value);
@@ -485,17 +479,8 @@ async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Resu
             tokio::time::sleep(Duration::from_secs(3)).await;
         }
     })?;
-    Ok(Handles {
-        node,
-        families,
-        ledger: Some(ledger),
-        names: None,
-        pages,
-        sagas: None,
-        market: None,
-        theatre: None,
-        people: None,
-    })
+    handles.ledger = Some(ledger);
+    Ok(())
 }
 
 /// Returns the type of accounts as a release has it. The earlier release lacks a command, and PBFT

@@ -105,14 +105,10 @@ impl Frozen {
     /// covered.
     fn quorum(&self, group: &str) -> Vec<u64> {
         let service = &self.service;
-        let is_slow_leader = |host: &Host| {
-            let status = host.shared().groups.find(group).map(|group| group.status());
-            is_slow(service, host.id)
-                && status.is_some_and(|status| status.leader == Some(host.shared().id))
-        };
+        let is_slow_leader = |leader| is_slow(service, leader);
         // A slow leader stays in office, and the others get data only as fast as it sends them.
         let has_leaders = !service.plan.protocol.is_leaderless();
-        if has_leaders && service.hosts().iter().any(is_slow_leader) {
+        if has_leaders && self.leaders(group).into_iter().any(is_slow_leader) {
             return Vec::new();
         }
         service.observer.borrow().quorum_members(service, group)

@@ -148,48 +148,36 @@ fn whole_nodes_pass() {
 // Method: the first seed with a suitable plan. Seed 0 above has Raft.
 #[test]
 fn seed_under_multi_paxos_passes() {
-    check_seeds(first_seed_with(|plan| {
-        plan.protocol == Protocol::MultiPaxos && plan.has_leases && is_small_with_reads(plan)
-    }));
+    check_small_seed_with(|plan| plan.protocol == Protocol::MultiPaxos && plan.has_leases);
 }
 
 #[test]
 fn seed_under_zab_passes() {
-    check_seeds(first_seed_with(|plan| {
-        plan.protocol == Protocol::Zab && is_small_with_reads(plan)
-    }));
+    check_small_seed_with(|plan| plan.protocol == Protocol::Zab);
 }
 
 #[test]
 fn seed_under_epaxos_passes() {
-    check_seeds(first_seed_with(|plan| {
-        plan.protocol == Protocol::EPaxos && is_small_with_reads(plan)
-    }));
+    check_small_seed_with(|plan| plan.protocol == Protocol::EPaxos);
 }
 
 #[test]
 fn seed_under_pbft_passes() {
-    check_seeds(first_seed_with(|plan| {
-        plan.protocol == Protocol::Pbft && is_small_with_reads(plan)
-    }));
+    check_small_seed_with(|plan| plan.protocol == Protocol::Pbft);
 }
 
 #[test]
 fn seed_with_families_on_disk_passes() {
-    check_seeds(first_seed_with(|plan| plan.storage_memory.is_some() && is_small_with_reads(plan)));
+    check_small_seed_with(|plan| plan.storage_memory.is_some());
 }
 
 #[test]
 fn seed_with_leases_of_regions_passes() {
-    check_seeds(first_seed_with(|plan| {
+    check_small_seed_with(|plan| {
         let has_splits = plan.sharding != Sharding::Fixed && plan.actions.contains(&Action::Split);
         let is_in_memory = plan.storage_memory.is_none();
-        has_splits
-            && is_in_memory
-            && plan.protocol == Protocol::Raft
-            && plan.has_leases
-            && is_small_with_reads(plan)
-    }));
+        has_splits && is_in_memory && plan.protocol == Protocol::Raft && plan.has_leases
+    });
 }
 
 #[test]
@@ -205,6 +193,10 @@ fn seed_with_workflows_erasures_and_an_archive_passes() {
 #[test]
 fn soak_seed_with_a_long_run_passes() {
     check_seeds(first_seed_with(|plan| plan.is_lean && plan.nodes == 3 && plan.has_trips));
+}
+
+fn check_small_seed_with(is_wanted: impl Fn(&Plan) -> bool) {
+    check_seeds(first_seed_with(|plan| is_wanted(plan) && is_small_with_reads(plan)));
 }
 
 /// Returns whether a plan reads at all levels, and is quick enough without optimization.

@@ -12,12 +12,12 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    rules::{calm, change_and_await_point, play, update_program},
+    rules::{add_generation, calm, change_and_await_point, play, update_program},
     station::{ARCHIVE, SCHEDULE, Station},
 };
 use crate::{
     archive::{
-        archiver::{Archiver, Schedule},
+        archiver::Archiver,
         choice::choose,
         objects::Archive,
         points::PointName,
@@ -96,13 +96,6 @@ impl Store for Unreliable {
         lock(&self.removed).push(folder.to_owned());
         Ok(())
     }
-}
-
-/// Returns the last point of a new generation.
-async fn add_generation(station: &Station) -> PointName {
-    let _archiver = station.start(Schedule { is_full_due: true, ..SCHEDULE });
-    station.await_point().await;
-    change_and_await_point(station).await
 }
 
 fn chosen(station: &Station, wanted_time: Option<u64>) -> io::Result<PointName> {

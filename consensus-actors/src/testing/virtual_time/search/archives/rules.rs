@@ -65,6 +65,13 @@ pub(super) async fn change_and_await_point(station: &Station) -> PointName {
     station.await_point().await
 }
 
+/// Returns the last point of a new generation.
+pub(super) async fn add_generation(station: &Station) -> PointName {
+    let _archiver = station.start(Schedule { is_full_due: true, ..SCHEDULE });
+    station.await_point().await;
+    change_and_await_point(station).await
+}
+
 /// Removes the last object with entries that a point needs.
 fn remove_last_log(station: &Station, point: &PointName) {
     let hash = station.archive().resolve(point, &mut |_| {}).unwrap().point.logs.pop().unwrap();
@@ -219,17 +226,12 @@ fn archiver_replaces_a_damaged_generation() {
 #[test]
 fn retention_keeps_a_point() {
     play(calm(1), async |_, station| {
-        let add_generation = async || {
-            let _archiver = station.start(Schedule { is_full_due: true, ..SCHEDULE });
-            station.await_point().await;
-            change_and_await_point(&station).await
-        };
         let deleted =
             |keep| retention::expire(&station.archive(), keep, Duration::ZERO).unwrap().len();
         assert_eq!(deleted(Duration::ZERO), 0);
-        remove_last_log(&station, &add_generation().await);
+        remove_last_log(&station, &add_generation(&station).await);
         assert_eq!(deleted(Duration::ZERO), 0, "the last intact generation is deleted");
-        let last = add_generation().await;
+        let last = add_generation(&station).await;
         assert_eq!(deleted(Duration::from_secs(3_600)), 0);
         assert_eq!(deleted(Duration::ZERO), 2);
         station.check(&last);
