@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    pipe::{Direction, HEADER_BYTES, Pipe, Reading},
+    pipe::{HEADER_BYTES, Pipe, Reading},
     random::{Random, Trace},
     tally::Tally,
 };
@@ -223,14 +223,14 @@ impl TestNetwork {
             inner.tally.add("connection attempt between parted nodes", 1);
             return if refused { Attempt::Refused } else { Attempt::Unanswered };
         }
-        let Some(peer) = inner.ports.get(&node).map(|port| port.node_run) else {
+        let Some(callee) = inner.ports.get(&node).map(|port| port.node_run) else {
             return Attempt::Refused;
         };
         let there = inner.next_pipe;
         let back = inner.next_pipe + 1;
         inner.next_pipe += 2;
-        inner.pipes.insert(there, Pipe::new(from, peer, Direction::FromCaller));
-        inner.pipes.insert(back, Pipe::new(peer, from, Direction::ToCaller));
+        inner.pipes.insert(there, Pipe::new(from, callee, callee));
+        inner.pipes.insert(back, Pipe::new(callee, from, callee));
         let half = |pipe| Half { network: self.clone(), pipe, timer: None };
         let stream = |read, write| Connection::new(ReadHalf(half(read)), WriteHalf(half(write)));
         if let Some(port) = inner.ports.get_mut(&node) {

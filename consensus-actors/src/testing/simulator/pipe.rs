@@ -25,7 +25,8 @@ pub(super) const HEADER_BYTES: usize = 12;
 pub(super) struct Pipe {
     from: NodeRun,
     to: NodeRun,
-    direction: Direction,
+    /// The end that has accepted the connection.
+    callee: NodeRun,
     /// The bytes that were written of an incomplete frame.
     written: Vec<u8>,
     /// The frames in order, each with the time at which it arrives, or `None` if it is held.
@@ -39,15 +40,6 @@ pub(super) struct Pipe {
     reader: Option<Waker>,
     writer: Option<Waker>,
     halves: u8,
-}
-
-/// The direction of a pipe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Direction {
-    /// From the caller.
-    FromCaller,
-    /// To the caller.
-    ToCaller,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,11 +61,11 @@ pub(super) enum Reading {
 
 impl Pipe {
     /// Creates the pipe of a new connection.
-    pub(super) fn new(from: NodeRun, to: NodeRun, direction: Direction) -> Self {
+    pub(super) fn new(from: NodeRun, to: NodeRun, callee: NodeRun) -> Self {
         Self {
             from,
             to,
-            direction,
+            callee,
             written: Vec::new(),
             frames: VecDeque::new(),
             read: 0,
@@ -224,12 +216,7 @@ impl Pipe {
     /// the machine answers with a reset. The callee of a connection only listens. So a connection
     /// that the former run had made itself stays open, and the callee never notices.
     pub(super) fn on_restart(&mut self, node_run: NodeRun) {
-        let Self { from, to, direction, .. } = *self;
-        let callee = match direction {
-            Direction::FromCaller => to,
-            Direction::ToCaller => from,
-        };
-        if callee.node == node_run.node && callee.generation < node_run.generation {
+        if self.callee.node == node_run.node && self.callee.generation < node_run.generation {
             self.reset();
         }
     }
