@@ -7,7 +7,10 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{GroupId, NodeId, codec::DecodeError, sorted::SortedMap};
-use tokio::{task::spawn_local, time::sleep};
+use tokio::{
+    task::{AbortHandle, spawn_local},
+    time::sleep,
+};
 
 use super::{
     lone_replica::disks,
@@ -101,6 +104,21 @@ impl ClientAcceptor for NoClients {
     }
 }
 
+fn dialer(network: &TestNetwork, node: u64) -> Dialer {
+    Dialer::new(network.of(NodeRun { node, generation: 1 }), None)
+}
+
+fn start_listening(network: &TestNetwork, identity: Identity, dispatch: Dispatch) -> AbortHandle {
+    let node = identity.node.number();
+    let listener = Box::new(network.listen(NodeRun { node, generation: 1 }));
+    let clients = Arc::<NoClients>::default();
+    spawn_local(listen(listener, identity, dialer(network, node), dispatch, clients)).abort_handle()
+}
+
+fn target(node: u64) -> (NodeId, String) {
+    (node_id(node), address(node).to_string())
+}
+
 // Goal: a link neither repeats nor reorders items, and loses only items of a lost connection.
 // Method: numbered items over a network that cuts connections and holds frames. The last items are
 // sent without faults.
@@ -110,25 +128,12 @@ fn link_keeps_the_order() {
     paused(async {
         let mut random = Random::new(1);
         let network = TestNetwork::new(random.fork());
-        let [from, to] = [1, 2].map(|node| NodeRun { node, generation: 1 });
         let dispatch = Dispatch::default();
         let numbers = Arc::new(ReceivedNumbers::default());
         dispatch.add(GroupId(1), Arc::clone(&numbers) as Arc<dyn GroupReceiver>);
-        let listening = spawn_local(listen(
-            Box::new(network.listen(to)),
-            identity(2, 1),
-            Dialer::new(network.of(to), None),
-            dispatch,
-            Arc::<NoClients>::default(),
-        ));
-        let to = (node_id(2), address(2).to_string());
+        let listening = start_listening(&network, identity(2, 1), dispatch);
         let queue = Arc::new(Queue::new(&Limits::REAL));
-        let link = Link::launch(
-            Dialer::new(network.of(from), None),
-            identity(1, 2),
-            to,
-            Arc::clone(&queue),
-        );
+        let link = Link::launch(dialer(&network, 1), identity(1, 2), target(2), Arc::clone(&queue));
         for number in 1..=2 * EACH {
             let bytes = Bytes::copy_from_slice(&number.to_le_bytes());
             if queue.push(vec![Item { group: GroupId(1), kind: Kind::Message, bytes }]) {
@@ -174,27 +179,19 @@ impl GroupReceiver for EagerSender {
 fn link_takes_items_once_its_peer_is_present() {
     paused(async {
         let network = TestNetwork::new(Random::new(1));
-        let dialer = |node| Dialer::new(network.of(NodeRun { node, generation: 1 }), None);
         let [own, peer] = [identity(1, 2), identity(2, 1)];
         let [own_queue, peer_queue] = [(); 2].map(|()| Arc::new(Queue::new(&Limits::REAL)));
         let numbers = Arc::new(ReceivedNumbers::default());
         let sender = Arc::new(EagerSender(Arc::clone(&own_queue)));
         own.failure_detector.dispatch().add(GroupId(1), sender);
         peer.failure_detector.dispatch().add(GroupId(1), Arc::clone(&numbers) as _);
-        for (node, identity) in [(1, &own), (2, &peer)] {
-            spawn_local(listen(
-                Box::new(network.listen(NodeRun { node, generation: 1 })),
-                identity.clone(),
-                dialer(node),
-                identity.failure_detector.dispatch(),
-                Arc::<NoClients>::default(),
-            ));
+        for identity in [&own, &peer] {
+            start_listening(&network, identity.clone(), identity.failure_detector.dispatch());
         }
 
-        let target = |node| (node_id(node), address(node).to_string());
-        let _link_of_peer = Link::launch(dialer(2), peer, target(1), peer_queue);
+        let _link_of_peer = Link::launch(dialer(&network, 2), peer, target(1), peer_queue);
         sleep(Duration::from_secs(1)).await;
-        let _own_link = Link::launch(dialer(1), own, target(2), own_queue);
+        let _own_link = Link::launch(dialer(&network, 1), own, target(2), own_queue);
         sleep(Duration::from_secs(1)).await;
         assert_eq!(*lock(&numbers.0), [7]);
     });
@@ -205,23 +202,20 @@ fn link_takes_items_once_its_peer_is_present() {
 fn new_peer_does_not_use_up_the_port_during_a_stall() {
     paused(async {
         let network = TestNetwork::new(Random::new(1));
-        let run_of = |node| NodeRun { node, generation: 1 };
         let dispatch = Dispatch::default();
         let senders = Arc::new(ReceivedNumbers::default());
         dispatch.add(GroupId(1), Arc::clone(&senders) as Arc<dyn GroupReceiver>);
         let known_peer = Peer { incarnation: Some(1), ..Peer::default() };
-        spawn_local(listen(
-            Box::new(network.listen(run_of(2))),
-            identity_on_stalled_disk(2, [(1, Peer::default()), (3, known_peer)]),
-            Dialer::new(network.of(run_of(2)), None),
-            dispatch,
-            Arc::<NoClients>::default(),
-        ));
+        let stalled = identity_on_stalled_disk(2, [(1, Peer::default()), (3, known_peer)]);
+        start_listening(&network, stalled, dispatch);
         let send_own_number = async |node: u64| {
-            let dialer = Dialer::new(network.of(run_of(node)), None);
-            let to = (node_id(2), address(2).to_string());
             let queue = Arc::new(Queue::new(&Limits::REAL));
-            let link = Link::launch(dialer, identity(node, 2), to, Arc::clone(&queue));
+            let link = Link::launch(
+                dialer(&network, node),
+                identity(node, 2),
+                target(2),
+                Arc::clone(&queue),
+            );
             sleep(Duration::from_secs(1)).await;
             let bytes = Bytes::copy_from_slice(&node.to_le_bytes());
             queue.push(vec![Item { group: GroupId(1), kind: Kind::Message, bytes }]);
