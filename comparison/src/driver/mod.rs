@@ -22,7 +22,7 @@ mod process;
 mod row;
 mod table;
 
-use process::{Parameters, Runner};
+use process::Runner;
 use row::Row;
 
 /// The options of a comparison.
@@ -92,11 +92,7 @@ impl Comparison {
     fn measure_cell(&self, mode: Mode, clients: usize) -> Result<Vec<Row>> {
         let mut peers = vec![Peer::Consensus];
         peers.extend(mode.peers());
-        let runner = Runner {
-            ours: &self.ours,
-            parameters: Parameters { mode, clients, seconds: self.seconds, warm_up: self.warm_up },
-            data: &self.data,
-        };
+        let runner = Runner { options: self, mode, clients };
         let mut rounds = Vec::new();
         for round in 0..self.rounds {
             let mut figures = Vec::new();

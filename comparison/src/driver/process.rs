@@ -2,29 +2,21 @@
 
 use std::{
     env,
-    path::Path,
     process::{Command, Stdio},
 };
 
+use super::Comparison;
 use crate::{
     Result,
     cell::{Mode, Peer},
     figures::Figures,
 };
 
-/// The parameters of a run, which are the same for all peers.
-pub(super) struct Parameters {
+/// Starts the program that measures a peer, in one mode with one number of clients.
+pub(super) struct Runner<'a> {
+    pub(super) options: &'a Comparison,
     pub(super) mode: Mode,
     pub(super) clients: usize,
-    pub(super) seconds: f64,
-    pub(super) warm_up: f64,
-}
-
-/// Starts the program that measures a peer.
-pub(super) struct Runner<'a> {
-    pub(super) ours: &'a Path,
-    pub(super) data: &'a Path,
-    pub(super) parameters: Parameters,
 }
 
 impl Runner<'_> {
@@ -32,7 +24,7 @@ impl Runner<'_> {
     pub(super) fn run(&self, peer: Peer) -> Result<Figures> {
         let mut command = match peer {
             Peer::Consensus | Peer::ConsensusMultiPaxos => {
-                let mut command = Command::new(self.ours);
+                let mut command = Command::new(&self.options.ours);
                 command.args(["--protocol", peer.protocol()]);
                 command
             }
@@ -43,7 +35,7 @@ impl Runner<'_> {
             | Peer::Etcd
             | Peer::Floor => self.cell_command(peer)?,
         };
-        let Parameters { mode, clients, seconds, warm_up } = &self.parameters;
+        let Self { mode, clients, options: Comparison { seconds, warm_up, .. } } = self;
         command.args(["--mode", &mode.to_string(), "--clients", &clients.to_string()]);
         command.args(["--seconds", &seconds.to_string(), "--warm-up", &warm_up.to_string()]);
         let output = command
@@ -65,7 +57,7 @@ impl Runner<'_> {
 
     fn cell_command(&self, peer: Peer) -> Result<Command> {
         let mut command = Command::new(env::current_exe()?);
-        command.args(["cell", "--peer", &peer.to_string()]).arg("--data").arg(self.data);
+        command.args(["cell", "--peer", &peer.to_string()]).arg("--data").arg(&self.options.data);
         Ok(command)
     }
 }

@@ -97,7 +97,7 @@ impl Cluster {
             .arg(self.directory.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let mut process = Process::start(&mut command)?;
+        let mut process = Process(command.spawn()?);
         let output = process.0.stdout.take().expect("its standard output is ours");
         self.followers.push(process);
         Ok(output)

@@ -68,7 +68,7 @@ impl Servers {
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null());
-            processes.push(Process::start(&mut command)?);
+            processes.push(Process(command.spawn()?));
         }
         let addresses = clients.to_vec();
         Ok(Self { addresses, _processes: processes, _directory: directory })
