@@ -35,7 +35,12 @@ impl SagaWaiters {
             to.send(Err(Error::too_many_waiting(WAITING_MAX))).ok();
             return;
         }
-        self.sagas.entry(saga).or_default().push((since, to));
+        let waiting = self.sagas.entry(saga).or_default();
+        // A caller that repeats its wait with a timeout must not make the list grow.
+        if waiting.len() == waiting.capacity() {
+            waiting.retain(|(_, to)| !to.is_closed());
+        }
+        waiting.push((since, to));
     }
 
     /// Adds a caller that waits for the result of an operator's command.
@@ -103,4 +108,20 @@ pub(super) fn unknown_saga(saga: SagaId) -> Error {
         saga.0
     );
     Error::new(Code::UnknownSaga, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: waits that were given up do not pile up while their saga runs.
+    #[test]
+    fn abandoned_waits_are_forgotten() {
+        let mut waiters = SagaWaiters::default();
+        let saga = SagaId(1);
+        for _ in 0..1_000 {
+            waiters.wait_for_saga(saga, Index(1), oneshot::channel().0);
+        }
+        assert!(waiters.sagas[&saga].len() < 10);
+    }
 }

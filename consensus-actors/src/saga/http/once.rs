@@ -243,7 +243,7 @@ impl Once {
         }
         if watched.len() >= WATCHED_MAX {
             // At worst, a request has to wait for the whole limit again.
-            watched.retain(|_, since| now.duration_since(*since) <= self.limit * 2);
+            watched.retain(|_, since| now.duration_since(*since) <= self.limit.saturating_mul(2));
         }
         if watched.len() < WATCHED_MAX {
             watched.insert(runner, now);
