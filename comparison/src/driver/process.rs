@@ -35,7 +35,8 @@ impl Runner<'_> {
             | Peer::Etcd
             | Peer::Floor => self.cell_command(peer)?,
         };
-        let Self { mode, clients, options: Comparison { seconds, warm_up, .. } } = self;
+        let Self { mode, clients, options: Comparison { seconds, warm_up, data, .. } } = self;
+        command.arg("--data").arg(data);
         command.args(["--mode", &mode.to_string(), "--clients", &clients.to_string()]);
         command.args(["--seconds", &seconds.to_string(), "--warm-up", &warm_up.to_string()]);
         let output = command
@@ -57,7 +58,7 @@ impl Runner<'_> {
 
     fn cell_command(&self, peer: Peer) -> Result<Command> {
         let mut command = Command::new(env::current_exe()?);
-        command.args(["cell", "--peer", &peer.to_string()]).arg("--data").arg(&self.options.data);
+        command.args(["cell", "--peer", &peer.to_string()]);
         Ok(command)
     }
 }
