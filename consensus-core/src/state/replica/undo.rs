@@ -30,7 +30,7 @@ pub trait Spare: Send {
     fn follow(&mut self, step: Step<'_>) -> bool;
     /// Replaces the state of a key, which `command` has damaged, by what the copy has.
     fn restore(&mut self, states: &mut dyn AnyState, key: &str, command: &[u8]);
-    /// Drops the copy of a key, which may be the last one.
+    /// Drops the copy of a key. With `is_last`, no copy stays.
     fn remove(&mut self, key: &str, is_last: bool);
 }
 
@@ -172,8 +172,12 @@ impl Spares {
     }
 
     fn forget_all(&mut self) {
-        while let Some(key) = self.keys.first().cloned() {
-            self.forget(&key);
+        // Removing the copies one by one would first let all of them catch up, and grow.
+        if let Some(key) = std::mem::take(&mut self.keys).first()
+            && let Some(host) = &mut self.host
+        {
+            host.remove(key, true);
+            self.uncovered_commands = 0;
         }
     }
 
