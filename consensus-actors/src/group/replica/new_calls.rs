@@ -7,6 +7,7 @@ use consensus_core::{
     client::{Ask, CallError, Sender},
     operation_name,
     server::{Effect, Event, Input},
+    sorted,
 };
 
 use super::{ReplicaContext, ReplicaHost};
@@ -24,6 +25,11 @@ impl ReplicaHost {
         let mut calls = mem::take(&mut self.new_calls);
         if let Some(open_calls) = &self.open_calls {
             open_calls.add(now, self.server.config().deadline, &mut calls);
+        }
+        // Only commands of one sender share a batch. Those of the framework keep no order.
+        let is_of_program = |call: &PendingCall| call.source != Source::Framework;
+        if !calls.is_sorted_by_key(is_of_program) {
+            sorted::sort_by_key(&mut calls, is_of_program);
         }
         for mut call in calls.drain(..) {
             let ReplicaContext { group, name, peer_table, .. } = &self.context;
