@@ -117,7 +117,7 @@ impl<C, R> Server<C, R> {
         for (_, entry) in mem::take(&mut self.waiting.entries) {
             self.admit(now, entry, out);
         }
-        if self.waiting.entries.iter().all(|(wait, _)| *wait != Wait::Limited) {
+        if !holds.hand_over || self.waiting.is_empty() {
             self.waiting.held_since = None;
         }
     }
