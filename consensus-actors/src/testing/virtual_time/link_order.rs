@@ -104,7 +104,7 @@ impl ClientAcceptor for NoClients {
     }
 }
 
-fn dialer(network: &TestNetwork, node: u64) -> Dialer {
+fn dialer(network: &TestNetwork, node: u64) -> Arc<Dialer> {
     Dialer::new(network.of(NodeRun { node, generation: 1 }), None)
 }
 

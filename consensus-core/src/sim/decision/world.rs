@@ -386,6 +386,7 @@ impl<P: Deciding> Group for DecisionWorld<'_, P> {
 
     fn handle(&mut self, event: Event) -> Result<(), Failure> {
         match event {
+            // These events concern one run of a process, and end with it.
             Event::Tick(node, generation)
             | Event::Commit(node, _, generation)
             | Event::Persisted(node, _, generation, _)

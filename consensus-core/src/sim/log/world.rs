@@ -387,6 +387,7 @@ impl<P: LogProtocol> Group for World<'_, P> {
 
     fn handle(&mut self, event: Event) -> Result<(), Failure> {
         match event {
+            // These events concern one run of a process, and end with it.
             Event::Tick(node, generation)
             | Event::Commit(node, generation)
             | Event::Persisted(node, generation, _)

@@ -93,9 +93,8 @@ pub(super) fn begin(home: &mut Group, id: TransactionId, key: &TransactionKey) -
 /// Commits an attempt with an idempotency key.
 pub(super) fn commit_with_key(home: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
     let mut command = commit(id, vec![withdraw("a", 60)], vec![]);
-    if let TransactionCommand::Commit { key: sent_key, .. } = &mut command {
-        *sent_key = Some(key.clone());
-    }
+    let TransactionCommand::Commit { key: sent_key, .. } = &mut command else { unreachable!() };
+    *sent_key = Some(key.clone());
     home.transact(command)
 }
 
