@@ -6,11 +6,14 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, Members, Membership, NodeId, ReadLevel, SubmitError, Time, WallTime,
     client::{Attempt, Attempted, Failure, Request},
-    codec::Encode,
+    codec::{Decode, Encode},
     divergence::{Report, StateDigest},
     internal::{Entropy, Inspection, RepairStep},
     releases::Release,
-    replica::{Body, ClockReading, GroupCommand, Program, Replica, RequestId, SessionId, Versions},
+    replica::{
+        Body, ClockReading, Envelope, GroupCommand, Program, Replica, RequestId, SessionId,
+        Versions,
+    },
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::{Change, Look, Store},
     snapshot::SnapshotId,
@@ -383,6 +386,7 @@ fn new_group_with_older_peers_is_raised_before_its_first_command() {
     let older = Release::of::<Store>(Program::of::<Store>());
     let older = Box::new(older.with_framework(Versions::FLOOR.framework));
     let raise = kv::entry("raise", NOON, kv::raise(older.versions()));
+    let body = |entry: &Bytes| Envelope::decode_all(entry.clone()).unwrap().body;
     let mut submits_put = |inputs: Vec<Input<(), ()>>| {
         let mut effects = Vec::new();
         for input in inputs.into_iter().chain([Input::Work { commands: usize::MAX }, Input::Flush])
@@ -391,7 +395,7 @@ fn new_group_with_older_peers_is_raised_before_its_first_command() {
         }
         effects.iter().any(|effect| match effect {
             Effect::Protocol(ProtocolInput::Submit(all)) => {
-                all.iter().any(|submission| submission.command == put("a"))
+                all.iter().any(|submission| body(&submission.command) == body(&put("a")))
             }
             _ => false,
         })
