@@ -1,11 +1,11 @@
 //! One attempt at a step. It runs on the arbiter for steps until it has an outcome or its executor
 //! is replaced.
 
-use std::time::Duration;
+use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use actix::Addr;
 use consensus_core::saga::{AttemptOutcome, Call, Graph, Op};
-use tokio::sync::broadcast;
+use tokio::{sync::broadcast, time::Instant};
 
 use super::{
     coordinator::{Coordinator, Input},
@@ -14,7 +14,8 @@ use super::{
 };
 use crate::{
     base::{
-        attempt::run_attempt,
+        attempt::{Interruption, run_attempt},
+        duration::bounded,
         simulation::{Hooks, as_program, hooks},
     },
     group::calls::source::Source,
@@ -66,10 +67,13 @@ pub(super) fn launch(
     let limit = step.map_or(Duration::ZERO, |step| step.timeout);
     let output = call.output.clone();
     let mut report = Report { coordinator, call, outcome: AttemptOutcome::Unknown, reason: None };
+    // In the simulation of a service, the step has another clock than this code.
+    let launched_at = hooks().is_none().then(Instant::now);
     let attempt = async move {
+        let launched_at = launched_at.unwrap_or_else(Instant::now);
         let key = report.call.key;
         let work = with_reason(registered.run(input, cx, output));
-        let running = run_attempt(Source::Step.scope(work), limit);
+        let running = run_in_time(Source::Step.scope(work), launched_at, limit);
         match unless_replaced(executor, running).await {
             Some(Ok((outcome, reason))) => {
                 let is_unknown = outcome == AttemptOutcome::Unknown;
@@ -77,7 +81,7 @@ pub(super) fn launch(
                 report.outcome = outcome;
                 report.reason = is_unknown.then(reason);
             }
-            Some(Err(interruption)) => report.reason = Some(interruption.to_string()),
+            Some(Err(reason)) => report.reason = Some(reason),
             None => {}
         }
         if let Some(reason) = &report.reason {
@@ -100,6 +104,30 @@ pub(super) fn launch(
     };
     // In a simulation, the time limit must run on the same clock as the step.
     thread.spawn(as_program("saga", attempt));
+}
+
+/// Runs an attempt whose time has counted since its launch, as it does for the executor. Other code
+/// may block the thread. Afterwards, the step must not go on beside its repeat or its compensation.
+async fn run_in_time<T>(
+    work: impl Future<Output = T>,
+    launched_at: Instant,
+    limit: Duration,
+) -> Result<T, String> {
+    let deadline = launched_at + bounded(limit);
+    let Some(time_left) = deadline.checked_duration_since(Instant::now()) else {
+        return Err(format!(
+            "it did not start within {limit:?}, because other code blocks its thread"
+        ));
+    };
+    let mut running = pin!(run_attempt(work, time_left));
+    let ended = poll_fn(|cx| {
+        // A timeout alone would give the step one more turn.
+        if Instant::now() > deadline {
+            return Poll::Ready(Err(Interruption::TimedOut(limit)));
+        }
+        running.as_mut().poll(cx)
+    });
+    ended.await.map_err(|interruption| interruption.to_string())
 }
 
 /// Runs `work` until the executor is replaced, which drops the sender of `executor`.
@@ -126,5 +154,18 @@ mod tests {
         assert_eq!(unless_replaced(executor.subscribe(), async { 7 }).await, Some(7));
         drop(executor);
         assert_eq!(unless_replaced(watcher, async { 7 }).await, None);
+    }
+
+    // Goal: after the thread was blocked beyond the limit, a step neither begins nor goes on.
+    #[tokio::test(start_paused = true)]
+    async fn step_gets_no_turn_after_its_limit() {
+        let limit = Duration::from_secs(1);
+        let launched_at = Instant::now();
+        let mut waiting = pin!(run_in_time(tokio::time::sleep(limit / 2), launched_at, limit));
+        assert_eq!(futures_util::FutureExt::now_or_never(&mut waiting), None);
+        tokio::time::advance(2 * limit).await;
+        assert_eq!(waiting.await, Err("it timed out after 1s".to_owned()));
+        let late = run_in_time(async {}, launched_at, limit).await;
+        assert!(late.unwrap_err().starts_with("it did not start"));
     }
 }
