@@ -38,6 +38,9 @@ const GROUP_RETRIES: Backoff = Backoff { longest: Duration::from_secs(2), ..RETR
 /// The time before and between reports of an unknown recipient.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
+/// How often the queues that pause are searched for messages that an operator has dropped.
+const REVIEW_EVERY: Duration = Duration::from_secs(2);
+
 /// The maximum number of deliveries in flight to the groups of one family.
 const IN_FLIGHT_MAX: usize = 64;
 
@@ -93,6 +96,7 @@ struct Recipient {
     queues: BTreeMap<QueueId, Queue>,
     /// The queues without a delivery in flight, each with the time for the next one.
     waiting: BTreeSet<(Time, QueueId)>,
+    review_at: Time,
     /// The queues of tickets whose time has come.
     turns: Turns<QueueId>,
     in_flight: Vec<InFlight>,
@@ -145,12 +149,16 @@ impl Outbox {
                 recipient.report_at.get_or_insert(now.time + REPORT_EVERY);
                 wake_at = Some(earliest(wake_at, now.time + RETRIES.first));
             }
+            if now.time >= recipient.review_at {
+                recipient.end_pauses_of_dropped(now.time, replica);
+                recipient.review_at = now.time + REVIEW_EVERY;
+            }
             let in_flight_max = recipient.in_flight_max(now, *kind, name);
             while recipient.in_flight.len() < in_flight_max {
                 let free_places = in_flight_max - recipient.in_flight.len();
                 let Some(queue_id) = recipient.next_due(now.time, free_places) else {
                     if let Some((at, _)) = recipient.waiting.first() {
-                        wake_at = Some(earliest(wake_at, *at));
+                        wake_at = Some(earliest(wake_at, recipient.review_at.min(*at)));
                     }
                     break;
                 };
@@ -286,6 +294,23 @@ impl Recipient {
                 self.waiting.insert((now.time, new.key().clone()));
             }
             queue.or_default().messages.push_back(message);
+        }
+    }
+
+    /// Lets a queue go on at once if the message for which it pauses has left the outbox.
+    fn end_pauses_of_dropped(&mut self, now: Time, replica: &AnyReplica) {
+        let is_dropped = |message: &Item| !is_in_outbox(replica, message.revision());
+        let queues = &mut self.queues;
+        let pauses_in_vain = |(at, queue_id): &(Time, QueueId)| {
+            let first = queues.get(queue_id).and_then(|queue| queue.messages.front());
+            *at > now && first.is_some_and(is_dropped)
+        };
+        for (_, queue_id) in Vec::from_iter(self.waiting.extract_if(.., pauses_in_vain)) {
+            if let Some(queue) = queues.get_mut(&queue_id) {
+                while queue.messages.pop_front_if(|message| is_dropped(message)).is_some() {}
+                queue.pause = Duration::ZERO;
+            }
+            self.waiting.insert((now, queue_id));
         }
     }
 

@@ -119,3 +119,19 @@ fn marked_transaction_keeps_its_higher_size_limit() {
     node.finish(1, Commit);
     assert_eq!(node.notes("a").len(), 100);
 }
+
+// Goal: after an operator has dropped a failing message, the next one does not wait out its pause.
+#[test]
+fn pause_ends_with_its_dropped_message() {
+    let (mut node, failing) = with_message();
+    node.run("a", [Mail(2)]);
+    for _ in 0..12 {
+        node.wait(30_000);
+        let id = node.deliveries.remove(0).id;
+        node.step(Input::Delivered { id, upto: 0 });
+    }
+    node.order(EffectCommand::Acknowledge(vec![failing]));
+    node.wait(3_000);
+    let revisions = Vec::from_iter(node.deliveries.iter().map(|sent| sent.last.revision()));
+    assert_eq!(revisions, [failing + 1]);
+}
