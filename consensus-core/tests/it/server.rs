@@ -401,11 +401,12 @@ fn new_group_with_older_peers_is_raised_before_its_first_command() {
         })
     };
 
-    assert!(!submits_put(vec![
+    submits_put(vec![
         Input::PeerRelease(id(2), older.clone()),
         Input::PeerRelease(id(3), older.clone()),
         Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(1)) }]),
-        Input::Request((), Attempted { attempt: Attempt(1), request: Request::Propose(put("a")) }),
-    ]));
+    ]);
+    let request = Attempted { attempt: Attempt(1), request: Request::Propose(put("a")) };
+    assert!(!submits_put(vec![Input::Request((), request)]));
     assert!(submits_put(vec![apply(1, vec![Some(raise)])]));
 }
