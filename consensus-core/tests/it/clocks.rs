@@ -24,7 +24,7 @@ const NOON: u64 = 1_700_000_000_000;
 const DAY: i64 = 24 * 60 * 60 * 1_000;
 
 fn voters(count: u64) -> Membership {
-    Members::new((1..=count).map(id)).expect("somebody votes").into()
+    Members::new((1..=count).map(id)).expect("there is a voter").into()
 }
 
 fn after(milliseconds: u64) -> Time {
