@@ -37,6 +37,7 @@ impl<C, R> Server<C, R> {
         self.client.route(leader);
         if is_other_leader {
             self.drop_claims(now, out);
+            self.report_if_behind(out);
         }
         if !self.leads() {
             self.decoded.clear();

@@ -214,9 +214,7 @@ impl<C, R> Server<C, R> {
             if self.replica.versions() == Versions::FIRST {
                 self.releases.review_soon();
             }
-            if has_caught_up && self.releases.set_caught_up() {
-                out.push(Effect::SendRelease(None));
-            }
+            self.report_if_behind(out);
             out.push(Effect::Note(Event::CaughtUp(has_caught_up)));
         }
     }

@@ -155,15 +155,6 @@ impl MemberReleases {
         self.review_soon();
     }
 
-    /// Notes that this node has caught up. Returns whether its peers must learn that.
-    pub(super) fn set_caught_up(&mut self) -> bool {
-        let was_behind = self.known.set_caught_up();
-        if was_behind {
-            self.review_soon();
-        }
-        was_behind
-    }
-
     pub(super) fn assume_own_framework(&mut self, is_assumed: bool) {
         self.known.assumes_own_framework = is_assumed;
     }
@@ -239,6 +230,17 @@ impl<C, R> Server<C, R> {
         out.push(Effect::SendRelease(Some(peer)));
         if peer != self.config.node {
             self.repeat_digest_of_update(out);
+        }
+    }
+
+    /// In a group without a leader, tells the peers whether this node could write the receipts. One
+    /// with a full disk cannot, and all commands would wait for it.
+    pub(super) fn report_if_behind(&mut self, out: &mut Effects<C, R>) {
+        let may_confirm = self.config.is_leaderless && self.releases().own().build.is_some();
+        let is_serving = self.reads.has_caught_up() && self.leads();
+        if self.releases.known.set_behind(may_confirm && !is_serving) {
+            self.releases.review_soon();
+            out.push(Effect::SendRelease(None));
         }
     }
 

@@ -89,7 +89,7 @@ pub struct Release {
     pub(crate) schema_hash: Option<u64>,
     /// Whether the node shuts down. It may return with another build.
     pub(crate) is_leaving: bool,
-    /// In a group without a leader: whether the node has not caught up since its start.
+    /// In a group without a leader: whether the node has not caught up, or takes no commands.
     pub(crate) is_behind: bool,
 }
 
@@ -242,9 +242,9 @@ impl Releases {
         self.own.is_leaving = true;
     }
 
-    /// Notes that this node has caught up. Returns whether its peers were told otherwise.
-    pub(crate) fn set_caught_up(&mut self) -> bool {
-        std::mem::take(&mut self.own.is_behind)
+    /// Notes whether this node is behind. Returns whether its peers were told otherwise.
+    pub(crate) fn set_behind(&mut self, is_behind: bool) -> bool {
+        std::mem::replace(&mut self.own.is_behind, is_behind) != is_behind
     }
 
     /// Returns the release of another node, if known.
