@@ -189,8 +189,10 @@ fn report_error(error: &Error) {
 /// Prints a message to standard error.
 pub fn warn(line: impl std::fmt::Display) {
     use std::io::Write;
+    // With several writes, another process could print into the middle of the line.
+    let whole_line = format!("{line}\n");
     // A closed or full standard error does not change how the command ends.
-    writeln!(std::io::stderr(), "{line}").ok();
+    std::io::stderr().write_all(whole_line.as_bytes()).ok();
 }
 
 /// Returns a user's text for a terminal: in quotes if it is empty or has invisible characters.
