@@ -24,6 +24,7 @@ use consensus_actors::{
     prelude::*,
     saga::{Guard, Guarded, LockKeys, Request, SagaCx, Sagas, StepOutcome},
 };
+use fixture_charts::Audit;
 
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
@@ -70,7 +71,7 @@ async fn main(node: Node) -> consensus_actors::Result {
         node.family::<fixture_table::Row>("table").groups(1).await?;
     }
     if env::var_os("CHARTS").is_some() {
-        node.family::<fixture_charts::Chart>("charts").groups(2).await?;
+        fixture_charts::host(&node).await?;
     }
     if let Ok(provider) = env::var("PROVIDER") {
         host_billing(&node, provider).await?;
@@ -80,7 +81,11 @@ async fn main(node: Node) -> consensus_actors::Result {
         Ok("new") => drop(node.family::<Meter>("meters").groups(1).await?),
         Ok(_) | Err(_) => {}
     }
-    let sagas = node.sagas("orders").register::<Purchase>().register::<Notice>().await?;
+    let mut sagas = node.sagas("orders").register::<Purchase>().register::<Notice>();
+    if env::var_os("AUDITS").is_some() {
+        sagas = sagas.register::<Audit>();
+    }
+    let sagas = sagas.await?;
     std::thread::spawn(move || {
         let system = actix_rt::System::new();
         for line in io::stdin().lines().map_while(Result::ok) {
@@ -102,6 +107,9 @@ async fn carry_out(line: &str, sagas: &Sagas) -> consensus_actors::Result<String
             let purchase =
                 Purchase { item: item.into(), service: service.into(), gate: gate.into() };
             Ok(format!("{:032x}", sagas.start(purchase).await?.id().0))
+        }
+        ["audit", how] => {
+            Ok(format!("{:032x}", sagas.start(Audit { how: how.into() }).await?.id().0))
         }
         ["notify"] => Ok(format!("{:032x}", sagas.start(Notice {}).await?.id().0)),
         [operation, address, directory] => {

@@ -1,10 +1,12 @@
 """Calls that end or block their nodes, and the runbook of docs/quarantine.md."""
 
+import contextlib
 import itertools
 import re
 import resource
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import Case, eventually, start
 from manual import blocks, commands, steps
@@ -54,12 +56,12 @@ def quarantined_calls(node):
 
 
 class Quarantine(Case):
-    def start_with_cycle(self, **settings):
+    def start_with_cycle(self, env=None, **settings):
         # The nodes inherit this, and so leave no core dumps.
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         nodes = self.cluster(**settings)
         for node in nodes:
-            node.env["CHARTS"] = "1"
+            node.env.update(env or {}, CHARTS="1")
         for node in start(nodes):
             # A group fails calls only once all members have reported their release.
             eventually(lambda node=node: all(it["framework_version"] >= 9 for it in node.get("/v1/status")["groups"]))
@@ -120,3 +122,39 @@ class Quarantine(Case):
         self.assertEqual(repeat_until_quarantined(others, "escalate"), "not_applied")
         await_service(others)
         self.assertEqual(first.call("escalate", "charts/keys/other", employee="ann"), "ann")
+
+    def test_a_sink_and_a_step_stop_ending_their_node(self):
+        [node] = self.start_with_cycle({"AUDITS": "1"}, count=1, call_time_max="2s")
+        supervisor = Supervisor(self, [node])
+        with contextlib.suppress(OSError):
+            node.call("send", "desks/keys/acme", how="approve")
+        refusal = "has ended or blocked this node, which no longer runs it"
+        eventually(lambda: refusal in node.cli("doctor", code=None))
+        self.assertEqual(supervisor.codes, [-signal.SIGABRT] * 3)
+        node.call("send", "desks/keys/other", how="well")
+        eventually(lambda: "audited other" in node.log())
+
+        saga = node.tell("audit", "escalate")
+        self.assertEqual(node.call("add", by=1), 1)
+        self.assertEqual(len(supervisor.codes), 3, "the step has delayed another group")
+        eventually(lambda: refusal in node.cli("saga", "show", "orders", saga, code=None))
+        self.assertEqual(supervisor.codes[3:], [70])
+        harmless = node.tell("audit", "well")
+        eventually(lambda: "completed" in node.cli("saga", "show", "orders", harmless))
+        self.assertEqual(len(supervisor.codes), 4)
+
+    def test_a_call_to_an_eventual_group_ends_one_node(self):
+        first, second, third = self.start_with_cycle({"AUDITS": "1"}, call_time_max="3s")
+        path, headers = "/v1/groups/tallies/keys/acme/commands/count", {"Consensus-Deadline": "20s"}
+        with self.assertRaises(OSError):
+            third.request(path, {"how": "approve"}, headers=headers)
+        self.assertEqual(second.request(path, {"how": "approve"}, headers=headers)[1]["code"], "CX143")
+
+        with ThreadPoolExecutor() as pool:
+            endless = pool.submit(first.request, path, {"how": "escalate"}, headers=headers)
+            eventually(lambda: first.request("/readyz")[0] == 503)
+            self.assertEqual(second.request(path, {"how": "escalate"}, headers=headers)[1]["code"], "CX143")
+            self.assertIsInstance(endless.exception(), OSError)
+        first.process.communicate()
+        self.assertEqual(first.process.returncode, 70)
+        second.call("count", "tallies/keys/acme", how="well")

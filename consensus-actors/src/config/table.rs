@@ -290,9 +290,10 @@ settings! {
     DEADLINE: Duration = Key::group("deadline").default("5s").check(above_zero)
         => Differ::Yes, Change::Yes;
 
-    /// How long one command or query of your program may run. A node ends itself after this time,
-    /// and the command then fails. Each further member waits half as long again, so that only one
-    /// node is down at a time.
+    /// How long one command or query of your program may run. The member with the lowest id ends
+    /// itself after this time. Each further member waits half of this time longer, so that only one
+    /// node is down at a time. A command fails if no member finishes it. A sink or a saga's step may
+    /// block its thread for this long beyond its own time limit.
     CALL_TIME_MAX: Duration = Key::group("call_time_max").default("30s").check(above_zero)
         => Differ::Yes, Change::Yes;
 

@@ -7,11 +7,13 @@
 //! * `replica/`: the actor that runs the group's server
 //! * `wiring.rs`: the connections between the roles and the peers, the clock, the disk and the
 //!   replica
+//! * `containment/`: finds the user's code that ends or blocks the node
 //! * `calls/`: the way of a call to the group that has its key
 //! * `status.rs`: the state of the group, for operators and clients
 
 pub(crate) mod activity;
 pub(crate) mod calls;
+pub(crate) mod containment;
 pub(crate) mod delivery;
 #[cfg(feature = "epaxos")]
 pub(crate) mod epaxos;

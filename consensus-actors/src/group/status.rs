@@ -23,7 +23,7 @@ use consensus_core::{
 };
 use tokio::sync::broadcast;
 
-use super::{replica::containment::Notices, streams::feed::Feed};
+use super::{containment::Notices, streams::feed::Feed};
 use crate::{
     base::{
         clock::NodeClock,

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use crate::surroundings::{Platform, Thread};
+use crate::surroundings::{Platform, StopOnDrop, Thread};
 
 /// The name of all threads that run groups.
 const NAME: &str = "consensus-group";
@@ -13,7 +13,7 @@ pub(crate) struct GroupThreads {
     /// The threads that groups share.
     shared: Vec<Thread>,
     /// The threads of eventual groups.
-    own: Vec<Thread>,
+    own: Vec<StopOnDrop>,
     groups: usize,
 }
 
@@ -32,10 +32,10 @@ impl GroupThreads {
         Ok(turn.checked_sub(1).and_then(|place| self.shared.get(place)).cloned())
     }
 
-    /// Starts a thread for an actor that runs the user's code.
-    pub(crate) fn start_own(&mut self) -> io::Result<Thread> {
-        let thread = self.platform.start_thread(NAME)?;
-        self.own.push(thread.clone());
+    /// Starts a thread for an actor that runs the user's commands.
+    pub(crate) fn start_for_state(&mut self) -> io::Result<Thread> {
+        let thread = self.platform.start_thread_for_state(NAME)?;
+        self.own.push(StopOnDrop(thread.clone()));
         Ok(thread)
     }
 
@@ -47,8 +47,6 @@ impl GroupThreads {
 
 impl Drop for GroupThreads {
     fn drop(&mut self) {
-        // The user's code may never return, so nothing waits for these.
-        self.own.iter().for_each(Thread::stop);
         for thread in self.shared.drain(..) {
             thread.stop();
             thread.join();

@@ -31,7 +31,8 @@ use crate::{
         sync::lock,
     },
     group::{
-        replica::{Mail, Origin, ProtocolHandle, ReplicaHandle, containment::Notice},
+        containment::Notice,
+        replica::{Mail, Origin, ProtocolHandle, ReplicaHandle},
         role::{EffectSink, Hosted, HostedLog},
         role_slot::{InputSink, RoleSlot},
         status::{EpochKeys, GroupStatus},

@@ -67,7 +67,7 @@ use crate::{
         error::{Code, Error, Result},
         hidden::hidden,
     },
-    group::registry::Groups,
+    group::{containment::Culprits, registry::Groups},
     net::transport::{
         Dialer, Identity, REMOVED, Requests, Standing, external_client::ConnectionLimit,
     },
@@ -118,6 +118,8 @@ pub(crate) struct Shared {
     pub(crate) groups: Arc<Groups>,
     pub(crate) catalog: Catalog,
     pub(crate) sagas: SagaRegistry,
+    /// `None` in a cluster in memory.
+    culprits: Option<Arc<Culprits>>,
     pub(crate) transactions: Arc<TransactionServices>,
     pub(crate) routes: RouteRegistry,
     actor: Addr<NodeActor>,
@@ -169,14 +171,12 @@ impl Node {
         self.shared.public_http
     }
 
-    /// Returns the arbiter of the node's actors. Actors and futures that call the node's groups
-    /// often should run there, since their calls wake no other thread. Code that blocks on this
-    /// arbiter blocks the node.
+    /// Returns the arbiter of the node's actors. Code that blocks on it blocks the node.
     ///
     /// ```no_run
     /// # use consensus_actors::prelude::*;
     /// # fn example(node: Node) {
-    /// node.arbiter().spawn(async { /* calls one after the other */ });
+    /// node.arbiter().spawn(async { /* calls that do not block */ });
     /// # }
     /// ```
     pub fn arbiter(&self) -> ArbiterHandle {

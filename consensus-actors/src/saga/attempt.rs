@@ -1,7 +1,7 @@
 //! One attempt at a step. It runs on the arbiter for steps until it has an outcome or its executor
 //! is replaced.
 
-use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
+use std::{future::poll_fn, io, pin::pin, task::Poll, time::Duration};
 
 use actix::Addr;
 use consensus_core::saga::{AttemptOutcome, Call, Graph, Op};
@@ -18,9 +18,33 @@ use crate::{
         duration::bounded,
         simulation::{Hooks, as_program, hooks},
     },
-    group::calls::source::Source,
-    surroundings::Thread,
+    group::{calls::source::Source, containment::Lookout},
+    node::{Shared, extensions::lookouts::post_lookout},
+    surroundings::{StopOnDrop, Thread},
 };
+
+/// The thread on which the steps of one group's sagas run.
+pub(super) struct StepThread {
+    thread: Thread,
+    lookout: Lookout,
+    _own: Option<StopOnDrop>,
+}
+
+impl StepThread {
+    /// Takes the thread that the program has chosen, or starts one. A step that blocks then delays
+    /// no group.
+    pub(super) fn new(node: &Shared, group: &str, chosen: Option<Thread>) -> io::Result<Self> {
+        // All nodes of a cluster in memory share one thread.
+        let needs_own = chosen.is_none() && node.directory.is_some();
+        let start = || node.surroundings.platform.start_thread("consensus-saga");
+        let own = needs_own.then(start).transpose()?;
+        Ok(Self {
+            thread: chosen.or_else(|| own.clone()).unwrap_or_else(|| node.thread.clone()),
+            lookout: post_lookout(node, format!("a step of a saga in {group:?}"), Some(group)),
+            _own: own.map(StopOnDrop),
+        })
+    }
+}
 
 /// Reports the outcome of an attempt to the coordinator when it is dropped, so that each attempt is
 /// reported. The outcome is unknown if the attempt was dropped with its actor or its arbiter.
@@ -58,7 +82,7 @@ impl Drop for Report {
 /// Starts an attempt. It is aborted when the executor is replaced.
 pub(super) fn launch(
     attempt: Attempt,
-    thread: &Thread,
+    steps: &StepThread,
     coordinator: Addr<Coordinator>,
     executor: broadcast::Receiver<()>,
 ) {
@@ -69,19 +93,22 @@ pub(super) fn launch(
     let mut report = Report { coordinator, call, outcome: AttemptOutcome::Unknown, reason: None };
     // In the simulation of a service, the step has another clock than this code.
     let launched_at = hooks().is_none().then(Instant::now);
+    let lookout = steps.lookout.clone();
     let attempt = async move {
         let launched_at = launched_at.unwrap_or_else(Instant::now);
         let key = report.call.key;
         let work = with_reason(registered.run(input, cx, output));
         let running = run_in_time(Source::Step.scope(work), launched_at, limit);
-        match unless_replaced(executor, running).await {
-            Some(Ok((outcome, reason))) => {
+        let name = key.to_string();
+        match unless_replaced(executor, lookout.run(&name, limit, running)).await {
+            Some(Ok(Ok((outcome, reason)))) => {
                 let is_unknown = outcome == AttemptOutcome::Unknown;
                 let reason = || reason.unwrap_or_else(|| "it returned no reason".to_owned());
                 report.outcome = outcome;
                 report.reason = is_unknown.then(reason);
             }
-            Some(Err(reason)) => report.reason = Some(reason),
+            Some(Ok(Err(reason))) => report.reason = Some(reason),
+            Some(Err(culprit)) => report.reason = Some(culprit.to_string()),
             None => {}
         }
         if let Some(reason) = &report.reason {
@@ -103,7 +130,7 @@ pub(super) fn launch(
         drop(report);
     };
     // In a simulation, the time limit must run on the same clock as the step.
-    thread.spawn(as_program("saga", attempt));
+    steps.thread.spawn(as_program("saga", attempt));
 }
 
 /// Runs an attempt whose time has counted since its launch, as it does for the executor. Other code

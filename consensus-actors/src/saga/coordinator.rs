@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    attempt,
+    attempt::{self, StepThread},
     cx::Common,
     definition::Definitions,
     executor::{Claim, ExecutorState},
@@ -52,8 +52,7 @@ pub(super) struct NodeContext {
     pub(super) group: Arc<Group>,
     pub(super) definitions: Arc<Definitions>,
     pub(super) common: Arc<Common>,
-    /// The arbiter on which steps run. Without one, steps run with the coordinator.
-    pub(super) steps: Thread,
+    pub(super) steps: StepThread,
     pub(super) clock: NodeClock,
 }
 

@@ -6,6 +6,7 @@ use actix::ArbiterHandle;
 use consensus_core::saga::CoordinatorId;
 
 use super::{
+    attempt::StepThread,
     coordinator::{Coordinator, NodeContext},
     cx::Common,
     definition::{Definitions, SagaDefinition},
@@ -71,8 +72,7 @@ impl HostingSagas {
         self
     }
 
-    /// Runs steps on this arbiter instead of the node's. A step that blocks the node's arbiter
-    /// would hold up the node.
+    /// Runs steps on this arbiter, instead of on a thread of their own.
     pub fn steps_on(mut self, arbiter: ArbiterHandle) -> Self {
         self.steps = Some(arbiter.into());
         self
@@ -125,7 +125,7 @@ impl IntoFuture for HostingSagas {
                 group,
                 definitions: Arc::clone(&definitions),
                 common: Arc::clone(&common),
-                steps: steps.unwrap_or_else(|| thread.clone()),
+                steps: StepThread::new(&node.shared, &name, steps)?,
                 clock: NodeClock::start(Arc::clone(&surroundings.clocks)),
             };
             thread.spawn(DefinitionCheck::new(&context).run());

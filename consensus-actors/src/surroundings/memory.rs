@@ -40,9 +40,7 @@ impl Memory {
     }
 
     fn read_below(root: &Path) -> Self {
-        let status = text(root, "proc/self/status");
         let machine = text(root, "proc/meminfo");
-        let own = |name| field(&status, name).unwrap_or(0) << 10;
         let free = [
             free_in_resource_limits(root).map(|free| free.saturating_sub(WORKER_BYTES)),
             field(&machine, "MemAvailable:").map(|kibibytes| kibibytes << 10),
@@ -52,7 +50,12 @@ impl Memory {
                 .min(),
         ];
         let free = free.into_iter().flatten().min().unwrap_or(u64::MAX);
-        Self { used: own("RssAnon:") + own("VmSwap:"), free }
+        Self { used: used_below(root), free }
+    }
+
+    /// Reads only the bytes in use, which is quicker.
+    pub(super) fn read_used() -> u64 {
+        used_below(Path::new("/"))
     }
 
     /// Returns the bytes in use and those that are left, if the system reports them.
@@ -78,7 +81,7 @@ impl Memory {
         self.free < self.used / 4
     }
 
-    pub(crate) fn growth_since(self, earlier: Self) -> u64 {
+    fn growth_since(self, earlier: Self) -> u64 {
         self.used.saturating_sub(earlier.used)
     }
 
@@ -122,6 +125,12 @@ pub(super) fn with_state_stack<T>(spawn: impl Fn(usize) -> io::Result<T>) -> io:
         return Ok(thread);
     }
     spawn(STATE_STACK_BYTES / 16)
+}
+
+fn used_below(root: &Path) -> u64 {
+    let status = text(root, "proc/self/status");
+    let bytes_of = |name| field(&status, name).unwrap_or(0) << 10;
+    bytes_of("RssAnon:") + bytes_of("VmSwap:")
 }
 
 /// Returns what the limits of `ulimit` leave. Without any, it reads no file.

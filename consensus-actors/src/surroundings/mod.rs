@@ -30,7 +30,7 @@ pub(crate) use self::{
     memory::Memory,
     platform::{Job, Platform, SystemPlatform, hash_file},
     tcp::keep_alive,
-    thread::Thread,
+    thread::{StopOnDrop, Thread},
     workers::Workers,
 };
 pub use self::{system_disk::SystemDisk, tcp::Tcp};

@@ -6,6 +6,7 @@ use std::{
     io::{self, BufRead, BufReader, Write},
     path::Path,
     sync::{Arc, Mutex},
+    thread::Builder,
     time::Duration,
 };
 
@@ -13,7 +14,9 @@ use consensus_core::internal::Build;
 use ring::digest;
 use tokio::time::Instant;
 
-use super::{Memory, Thread, Workers, runners, thread::SystemThread, workers};
+use super::{
+    Memory, Thread, Workers, memory::with_state_stack, runners, thread::SystemThread, workers,
+};
 use crate::base::{
     runtime::{self, LocalFuture},
     sync::lock,
@@ -32,6 +35,11 @@ const SOFTWARE_ERROR: i32 = 70;
 pub(crate) trait Platform: Send + Sync {
     /// Starts a thread for actors and tasks.
     fn start_thread(&self, name: &str) -> io::Result<Thread>;
+
+    /// Starts such a thread with a stack as large as a runner's.
+    fn start_thread_for_state(&self, name: &str) -> io::Result<Thread> {
+        self.start_thread(name)
+    }
 
     /// Runs a job that blocks, on a new thread whose stack suffices to encode any state.
     fn run_blocking(&self, job: Job);
@@ -61,6 +69,11 @@ pub(crate) trait Platform: Send + Sync {
 
     /// Returns how much memory the process uses, and how much more it may use.
     fn memory(&self) -> Memory;
+
+    /// Returns only the bytes that it uses, which is quicker.
+    fn used_memory(&self) -> u64 {
+        self.memory().used_and_free().map_or(0, |(used, _)| used)
+    }
 
     /// Returns the SHA-256 of the running program's file, as `sha256sum` prints it. It may block.
     fn program_hash(&self) -> io::Result<String>;
@@ -119,7 +132,13 @@ pub(crate) struct SystemPlatform;
 
 impl Platform for SystemPlatform {
     fn start_thread(&self, name: &str) -> io::Result<Thread> {
-        SystemThread::start(name)
+        SystemThread::start(Builder::new().name(name.to_owned()))
+    }
+
+    fn start_thread_for_state(&self, name: &str) -> io::Result<Thread> {
+        with_state_stack(|stack_bytes| {
+            SystemThread::start(Builder::new().name(name.to_owned()).stack_size(stack_bytes))
+        })
     }
 
     fn run_blocking(&self, job: Job) {
@@ -151,6 +170,10 @@ impl Platform for SystemPlatform {
 
     fn memory(&self) -> Memory {
         Memory::read()
+    }
+
+    fn used_memory(&self) -> u64 {
+        Memory::read_used()
     }
 
     fn program_hash(&self) -> io::Result<String> {
@@ -187,7 +210,7 @@ fn exit(code: i32, message: &str, error: &dyn Display) -> ! {
         tracing::error!(%error, "{message}");
     } else {
         // A program without a log must not end without a reason.
-        writeln!(io::stderr(), "{message} ({error})").ok();
+        io::stderr().write_all(format!("{message} ({error})\n").as_bytes()).ok();
     }
     std::process::exit(code)
 }

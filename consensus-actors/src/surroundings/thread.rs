@@ -3,7 +3,7 @@
 use std::{
     io,
     sync::{Arc, Mutex, mpsc},
-    thread::JoinHandle,
+    thread::{Builder, JoinHandle},
 };
 
 use actix::{Actor, Addr, ArbiterHandle, Context, dev::channel};
@@ -68,7 +68,7 @@ impl Thread {
 
     /// Starts a task on the thread. The task is dropped if the thread has ended.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.run(Box::new(|| drop(runtime::spawn(task))));
+        self.start_task(|| task);
     }
 
     /// Does the same for a task that is made on the thread, and so need not be `Send`.
@@ -101,6 +101,16 @@ impl Thread {
     }
 }
 
+/// Stops a thread with the user's code when it is dropped. That code may never return, so nothing
+/// waits for the thread.
+pub(crate) struct StopOnDrop(pub(crate) Thread);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
 impl From<ArbiterHandle> for Thread {
     fn from(arbiter: ArbiterHandle) -> Self {
         Self(Arc::new(arbiter))
@@ -130,10 +140,9 @@ pub(super) struct SystemThread {
 }
 
 impl SystemThread {
-    pub(super) fn start(name: &str) -> io::Result<Thread> {
+    pub(super) fn start(builder: Builder) -> io::Result<Thread> {
         let (started, start) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
-        let builder = std::thread::Builder::new().name(name.to_owned());
         let handle = builder.spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,

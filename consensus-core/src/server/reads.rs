@@ -166,6 +166,12 @@ impl<C, R> Server<C, R> {
         Ok(())
     }
 
+    /// Returns whether queries wait for a peer. A tick may then run them.
+    #[doc(hidden)]
+    pub fn has_postponed_reads(&self) -> bool {
+        self.reads.has_postponed()
+    }
+
     pub(super) fn retry_postponed_reads(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if !self.reads.has_postponed() || self.is_restoring() {
             return;

@@ -7,8 +7,8 @@ use crate::{
 };
 
 /// The advice for a replica that hangs in a call.
-pub(super) const AWAIT_CALL: &str = "wait until it returns, or until the node ends itself after \
-                                     `call_time_max`; then start the node again: docs/quarantine.md";
+pub(super) const AWAIT_CALL: &str = "wait until it returns, or until the node ends itself after `call_time_max`; if neither happens, \
+     restart the node with a release that can run the call: docs/quarantine.md#a-replica-hangs";
 
 pub(super) fn check_calls(group: &str, quarantine: &Quarantine, out: &mut Findings) {
     let name = family_or_own_name(group);

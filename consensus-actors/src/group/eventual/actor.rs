@@ -20,12 +20,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{
+    containment::WatchedCalls,
     inbox::{Caller, Shared},
     request::Addressee,
 };
 use crate::{
     base::{abort::AbortOnPanic, clock::NodeClock, invariants, sync::lock},
-    group::calls::{call::Call, pending_call::CallSink},
+    group::{
+        calls::{call::Call, pending_call::CallSink},
+        containment::Watched,
+    },
     net::transport::{Item, Kind, Links, PeerTable, Standing},
     storage::journal::Records,
 };
@@ -33,7 +37,7 @@ use crate::{
 /// The interval at which the status is published.
 const STATUS_EVERY: Duration = Duration::from_millis(100);
 
-/// The maximum number of calls that wait until a new group has begun.
+/// The maximum number of calls that wait until a new group has begun, or for a peer's equal call.
 const EARLY_CALLS_MAX: usize = 8_192;
 
 /// For how long a node expects its removal after it was last told of it. An operator may give up.
@@ -69,6 +73,10 @@ pub(crate) struct EventualReplica {
     session_writes: BTreeSet<Ticket>,
     /// The calls that wait until the group has begun, with their deadlines; `None` once it has.
     early: Option<Vec<(Time, Request, Caller)>>,
+    /// `None` in a cluster in memory.
+    watched: Option<Arc<WatchedCalls>>,
+    /// The calls that wait until a peer has ended an equal one, with the times of their arrival.
+    suspected: Vec<(Time, Request, Caller)>,
     idle: Vec<oneshot::Sender<()>>,
 }
 
@@ -93,9 +101,52 @@ impl EventualReplica {
             is_excluded: false,
             leaving: Time::ZERO..Time::ZERO,
             session_writes: BTreeSet::new(),
+            watched: None,
+            suspected: Vec::new(),
             idle: Vec::new(),
         };
         (actor, shared)
+    }
+
+    /// Lets the watchdog see all later calls.
+    pub(super) fn watch_calls(&mut self, watched: Watched) {
+        let watched = WatchedCalls::new(watched, Arc::clone(&self.shared));
+        self.core.set_tracker(Arc::clone(&watched) as _);
+        self.watched = Some(watched);
+    }
+
+    fn is_suspected(&self, request: &Request, asked_at: Time) -> bool {
+        self.watched.as_ref().is_some_and(|watched| watched.is_suspected(request, asked_at))
+    }
+
+    /// Starts the calls that have just arrived, unless they must wait for a peer's equal call.
+    fn take_calls(&mut self) {
+        let now = self.services.clock.now();
+        let mut calls = lock(&self.shared.calls).as_mut().map(mem::take).unwrap_or_default();
+        let suspected = calls.extract_if(.., |(request, _)| self.is_suspected(request, now));
+        for (request, caller) in Vec::from_iter(suspected) {
+            if self.suspected.len() < EARLY_CALLS_MAX {
+                self.suspected.push((now, request, caller));
+            } else {
+                caller.answer(&self.services.group, Err(Failure::Busy(EARLY_CALLS_MAX)));
+            }
+        }
+        self.start_calls(calls);
+    }
+
+    /// Starts the suspected calls whose wait is over, and ends those whose deadlines have passed.
+    fn review_suspected_calls(&mut self) {
+        for (asked_at, mut request, caller) in mem::take(&mut self.suspected) {
+            let waited = self.services.clock.now().since(asked_at);
+            if waited >= request.timeout {
+                caller.answer(&self.services.group, Err(Failure::Harmful));
+            } else if self.is_suspected(&request, asked_at) {
+                self.suspected.push((asked_at, request, caller));
+            } else {
+                request.timeout -= waited;
+                self.start_calls(vec![(request, caller)]);
+            }
+        }
     }
 
     /// Notifies `waiter` when no caller waits.
@@ -304,8 +355,7 @@ impl Handler<Wake> for EventualReplica {
 
     fn handle(&mut self, _: Wake, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
-        let waiting = lock(&self.shared.calls).as_mut().map(mem::take).unwrap_or_default();
-        self.start_calls(waiting);
+        self.take_calls();
     }
 }
 
@@ -319,6 +369,7 @@ impl Handler<Step> for EventualReplica {
         );
         self.step(inputs);
         self.review_early_calls(has_begun);
+        self.review_suspected_calls();
     }
 }
 

@@ -29,7 +29,10 @@ use crate::{
         hidden::hidden,
         sync::lock,
     },
-    group::calls::pending_call::{CallSink, PendingCall, Responder, WAITING_MAX},
+    group::{
+        calls::pending_call::{CallSink, PendingCall, Responder, WAITING_MAX},
+        containment::Watched,
+    },
     net::transport::{GroupReceiver, Item, external_client::ExternalClient, fragments::Fragments},
     storage::journal::Durability,
 };
@@ -127,6 +130,11 @@ impl Inbox {
 
     pub(crate) fn send(&self, input: Input) {
         self.actor.do_send(Step(vec![input]));
+    }
+
+    /// Lets the watchdog see all later calls.
+    pub(crate) fn watch_calls(&self, watched: Watched) {
+        self.actor.do_send(Run(Box::new(|actor| actor.watch_calls(watched))));
     }
 
     /// Returns the state for operators. It is up to a tenth of a second old.

@@ -2,6 +2,7 @@
 
 pub(crate) mod actor;
 pub(crate) mod call;
+mod containment;
 pub(crate) mod inbox;
 pub(crate) mod request;
 

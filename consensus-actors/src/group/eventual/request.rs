@@ -175,6 +175,7 @@ impl Addressee {
             Failure::KeyReused => Code::KeyReused,
             Failure::ReplyDropped => Code::AlreadyAnswered,
             Failure::Forbidden => Code::Forbidden,
+            Failure::Harmful => Code::Quarantined,
         };
         Error::new(code, format!("{:?}: {failure}", self.name)).having(failure.outcome())
     }

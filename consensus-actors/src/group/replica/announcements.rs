@@ -1,6 +1,9 @@
 //! Lets a leader tell its followers of its last commit, so that their watches need no heartbeat.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use tokio::time::sleep;
 
@@ -11,20 +14,18 @@ use super::host::ReplicaHost;
 const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(1);
 
 impl ReplicaHost {
-    pub(super) fn plan_announcement(&mut self) {
+    pub(super) fn plan_announcement(&self) {
         let is_leader = self.server.leader() == Some(self.context.node);
-        if self.is_announcement_planned || !is_leader || !self.context.protocol.announces_commits()
-        {
+        let is_needed = is_leader && self.context.protocol.announces_commits();
+        if !is_needed || self.is_announcement_planned.swap(true, Relaxed) {
             return;
         }
-        self.is_announcement_planned = true;
-        let me = self.me();
+        let is_planned = Arc::clone(&self.is_announcement_planned);
+        let protocol = Arc::clone(&self.context.protocol);
         self.context.spawn(move || async move {
             sleep(ANNOUNCEMENT_DELAY).await;
-            me.run(|host| {
-                host.is_announcement_planned = false;
-                host.context.protocol.tick_early();
-            });
+            is_planned.store(false, Relaxed);
+            protocol.tick_early();
         });
     }
 }

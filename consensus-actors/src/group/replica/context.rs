@@ -16,14 +16,13 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
-use super::containment::Watchdog;
 use crate::{
     base::{clock::NodeClock, known_bugs::KnownBug},
     config::constants::DIRECTORY,
     config::sharding::root_id,
     group::{
-        hosted::HostedType, region::ShardedFamily, registry::Groups, spool::Spool,
-        status::GroupStatus, write_pause::WritePause,
+        containment::Watchdog, hosted::HostedType, region::ShardedFamily, registry::Groups,
+        spool::Spool, status::GroupStatus, write_pause::WritePause,
     },
     net::transport::{FailureDetector, Greeted, Links, PeerTable, Reports, SeedId},
     storage::snapshots::Archive,

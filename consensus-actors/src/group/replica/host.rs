@@ -1,17 +1,20 @@
 //! Runs a group's server: it passes mail to the server, and carries out the effects.
 
-use std::{collections::BTreeSet, mem, sync::Arc};
+use std::{
+    mem,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, Index, NodeId, Outcome, SubmitError, Ticket, Time,
-    client::{Answered, Attempted, CallError, CallId, Failure},
+    Index, NodeId, Outcome, SubmitError, Ticket, Time,
+    client::{Answered, Attempted, CallError, CallId},
     codec::Encode,
     divergence::Verdict,
     internal::Ending,
     releases::Release,
-    replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
-    server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
+    replica::AnyReplica,
+    server::{self, Effect, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
     snapshot::Report,
     sorted::SortedMap,
 };
@@ -19,9 +22,8 @@ use tokio::{sync::oneshot, time::sleep};
 
 use super::{
     Mail, Origin, ReplicaContext, ReplicaHandle,
-    byzantine::{SignedReplies, report_evidence},
+    byzantine::SignedReplies,
     change_notices::ChangeNotices,
-    containment::CallTracker,
     deliveries::{Failures, describe_full_outbox},
     disk::OnDisk,
     slice::{LEADER_COMMANDS_MIN, Slice},
@@ -41,8 +43,8 @@ use crate::{
             open_calls::OpenCalls,
             pending_call::PendingCall,
         },
+        containment::CallTracker,
         region::RegionReplica,
-        status::ReleaseStatus,
         streams::watches::Watches,
     },
     net::transport::{Item, Kind},
@@ -81,11 +83,11 @@ pub(crate) struct ReplicaHost {
     /// Whether the actor goes on with the server's work by itself.
     is_working: bool,
     /// Whether the tick that announces a commit is still to come.
-    pub(super) is_announcement_planned: bool,
+    pub(super) is_announcement_planned: Arc<AtomicBool>,
     /// The number of commands that the last step has applied.
-    applied: usize,
+    pub(super) applied: usize,
     /// Whether a claim has just confirmed the state, so that streams and recipients may see it.
-    is_newly_confirmed: bool,
+    pub(super) is_newly_confirmed: bool,
     pub(super) spans: Spans,
     watches: Watches,
     pub(super) notices: ChangeNotices,
@@ -97,7 +99,7 @@ pub(crate) struct ReplicaHost {
     signed_replies: SignedReplies,
     /// Channels to notify when no caller on this node waits for an answer.
     idle: Vec<oneshot::Sender<()>>,
-    resigning: Vec<oneshot::Sender<bool>>,
+    pub(super) resigning: Vec<oneshot::Sender<bool>>,
     /// On the shared threads: the callers, who must get an answer even if this host hangs.
     pub(super) open_calls: Option<Arc<OpenCalls>>,
     pub(super) tracker: Arc<CallTracker>,
@@ -113,11 +115,12 @@ impl ReplicaHost {
         } else {
             self.begin(me);
         }
-        self.flush(self.context.clock.now());
+        self.flush(self.context.clock.now(), false);
     }
 
-    /// Handles mail. Returns the mail with which the host must go on, if work is left.
-    pub(super) fn handle(&mut self, mail: Mail) -> Option<Mail> {
+    /// Handles mail. Returns the mail with which the host must go on, if work is left. A light
+    /// turn leaves all commands and queries to that.
+    pub(super) fn handle(&mut self, mail: Mail, is_light: bool) -> Option<Mail> {
         let _guard = AbortOnPanic("replica");
         let mut now = self.context.clock.now();
         if let Some(simulation) = simulation::hooks() {
@@ -159,13 +162,13 @@ impl ReplicaHost {
             let waits = !has_role_run
                 && self.server.proposed() > LEADER_COMMANDS_MIN
                 && self.context.protocol.has_inputs();
-            if !waits {
+            if !waits && !is_light {
                 now = self.work(now);
             }
             self.is_working = self.server.has_work();
             next = self.is_working.then_some(Mail::Work { has_role_run: waits });
         }
-        self.flush(now);
+        self.flush(now, is_light);
         next
     }
 
@@ -212,7 +215,7 @@ impl ReplicaHost {
             gate: CallGate::new(gate_metrics.unwrap_or_default()),
             items: SortedMap::new(),
             is_working: false,
-            is_announcement_planned: false,
+            is_announcement_planned: Arc::default(),
             applied: 0,
             is_newly_confirmed: false,
             watches: Watches::default(),
@@ -402,7 +405,7 @@ impl ReplicaHost {
     }
 
     /// Sends what a handler has produced, each kind as one batch.
-    fn flush(&mut self, now: Time) {
+    fn flush(&mut self, now: Time, is_light: bool) {
         self.step(now, Input::Flush);
         if !self.effects.is_empty() {
             self.carry_out(now);
@@ -413,7 +416,9 @@ impl ReplicaHost {
         if self.context.family.is_some() {
             self.publish_region();
         }
-        let are_watches_due = self.context.group_status.feed.has_followers() && self.publish(now);
+        // A stream that has begun during a light turn gets its news at the next tick.
+        let are_watches_due =
+            self.context.group_status.feed.has_followers() && (is_light || self.publish(now));
         self.context.group_status.set_calls(self.server.needs_ticks() || are_watches_due);
         // A shorter setting may come into force at any moment, also for the keys that are stored.
         let key_lifetime =
@@ -668,16 +673,6 @@ impl ReplicaHost {
         self.me().run(|host| host.input(Input::Protocol(refusals)));
     }
 
-    fn on_releases_changed(&mut self) {
-        let replica = self.replica();
-        if replica.versions().vouches_for_time() {
-            let slowdown = self.server.log_time_slowdown();
-            self.context.protocol.set_pace(replica.now(), slowdown);
-        }
-        self.review_promise();
-        self.publish_releases();
-    }
-
     fn send_to_protocol(&mut self, now: Time, input: ProtocolInput) {
         if self.context.group_status.awaits_roles() {
             if let ProtocolInput::Read(reads) = &input {
@@ -709,7 +704,7 @@ impl ReplicaHost {
     }
 
     /// Sends an item to the other members, ahead of what is collected.
-    fn broadcast(&self, kind: Kind, bytes: &Bytes) {
+    pub(super) fn broadcast(&self, kind: Kind, bytes: &Bytes) {
         let ReplicaContext { node, group, group_status, links, .. } = &self.context;
         for peer in group_status.membership().members() {
             if peer != *node {
@@ -758,171 +753,6 @@ impl ReplicaHost {
         {
             tracing::error!(%error, "after a restart, the diverged replica would serve again");
         }
-    }
-}
-
-/// Status, metrics, logs and traces.
-impl ReplicaHost {
-    #[inline]
-    fn on_event(&mut self, now: Time, event: Event) {
-        let ReplicaContext { node, name: group, group_status: status, metrics, .. } =
-            &mut self.context;
-        match event {
-            Event::Started(_) => {}
-            Event::Attempted(call, entry) => {
-                if let Some(context) = self.spans.on_request(call, &entry) {
-                    self.broadcast(Kind::Trace, &context);
-                }
-            }
-            Event::Applied { entry, reply, batched, has_failure } => {
-                self.applied += usize::from(batched.unwrap_or(1));
-                self.snapshots.on_applied(&entry, reply.as_ref(), has_failure);
-                if self.context.spool.is_on() && !self.server.config().is_leaderless {
-                    self.context.spool.add(self.context.group, &entry);
-                }
-                reply.inspect(|reply| self.report_results(&entry, reply, batched.is_some()));
-            }
-            Event::Answered { ticket, is_query, failure } => {
-                self.spans.on_answer(ticket);
-                if let Some(metrics) = metrics {
-                    metrics.on_answer(now, ticket, failure.is_none());
-                    if is_query && failure.is_none() {
-                        metrics.count_query();
-                    }
-                    if !is_query && let Some(failure) = failure {
-                        metrics.count_failure(&failure);
-                    }
-                }
-            }
-            Event::Unreadable(reason) => tracing::warn!(
-                %node, %group, %reason, "refused a command that replicas could not apply"
-            ),
-            Event::UnknownRecipient(to) => tracing::warn!(
-                %group, ?to,
-                "messages wait for a recipient that this node lacks; host it, check whether its \
-                 `Target` needs a key, or use `outbox drop`"
-            ),
-            Event::Ignored(reason) => {
-                tracing::warn!(%group, ?reason, "a client's request is ignored")
-            }
-            Event::Rerouted => {
-                status.set_route(self.server.leader().is_some());
-                if let Some(metrics) = metrics {
-                    metrics.on_rerouted(self.server.leader() == Some(*node));
-                }
-            }
-            Event::ReleasesChanged => self.on_releases_changed(),
-            Event::Confirmed => self.is_newly_confirmed = true,
-            Event::WriteRefused(field) => self.on_write_refused(field),
-            Event::WriteDiscarded(field) => self.on_write_discarded(now, field),
-            Event::Stopped(Some(reason)) => tracing::error!(
-                %node, %group, %reason,
-                "this node has stopped serving the group; other groups and nodes \
-                 continue"
-            ),
-            Event::Stopped(None) => {
-                tracing::info!(%node, %group, "this node applies the group's commands again")
-            }
-            Event::CaughtUp(is_so) => self.on_caught_up(is_so),
-            Event::CallFails => self.on_call_fails(),
-            Event::VoterTime(time) => status.set_voter_time(now, time),
-            Event::TimeAdvanced => {
-                tracing::info!(%group, "clocks were corrected: advancing the log time")
-            }
-            Event::Compared(index, verdict) => {
-                if status.set_comparison(index, verdict.clone())
-                    && let Verdict::Disputed(fields) = verdict
-                {
-                    tracing::warn!(%node, %group, %index, ?fields, "a peer has another state");
-                }
-            }
-            Event::Transactions(transactions) => status.set_transactions(transactions),
-            Event::Evidence(evidence) => report_evidence(&self.context, &evidence),
-            Event::SnapshotDeclined => self.decline_snapshot(),
-            Event::Resigned(is_done) => {
-                for answer in self.resigning.drain(..) {
-                    answer.send(is_done).ok();
-                }
-            }
-        }
-    }
-
-    /// Logs the commands of an entry that panicked. Counts the results, if this node answers them.
-    fn report_results(&self, entry: &Decided, reply: &Reply, is_batch: bool) {
-        let ReplicaContext { node, name: group, metrics, .. } = &self.context;
-        let metrics = if entry.ticket.is_some() { metrics.as_ref() } else { None };
-        let on_rejected = |rejection| {
-            if matches!(rejection, Rejection::Panicked | Rejection::Undone) {
-                tracing::error!(
-                    %node, %group, index = entry.index.0,
-                    "a command panicked; it has the same outcome on every replica"
-                );
-            }
-            // The failure of a whole entry is counted with its answer.
-            if reply.is_ok()
-                && let Some(metrics) = metrics
-            {
-                metrics.count_failure(&Failure::Rejected(rejection));
-            }
-        };
-        let succeeded = match reply {
-            Ok(replies) if is_batch => {
-                let mut succeeded = 0;
-                for reply in BatchReplies::new(replies) {
-                    match reply {
-                        Ok(_) => succeeded += 1,
-                        Err(rejection) => on_rejected(rejection),
-                    }
-                }
-                succeeded
-            }
-            Ok(_) => 1,
-            Err(rejection) => return on_rejected(*rejection),
-        };
-        metrics.inspect(|metrics| metrics.count_commands(succeeded as u64));
-    }
-
-    /// Publishes the releases of the members, for operators and for the sending of snapshots.
-    fn publish_releases(&self) {
-        let ReplicaContext { node, name: group, group_status, peer_table, .. } = &self.context;
-        let versions = self.server.rules().versions();
-        let releases = self.server.releases();
-        let membership = group_status.membership();
-        let version = versions.program;
-        if group_status.versions().program != version
-            && self.server.has_replica()
-            && !self.server.is_forwarding()
-        {
-            tracing::info!(%node, %group, version, "the group uses this program version");
-        }
-        if versions.framework > Versions::FIRST.framework {
-            peer_table.require_newer_release();
-        }
-        let release_of =
-            |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
-        // The replica is not told when the members change. So it also publishes the peers that may
-        // become members, and `GroupStatus::release` picks the present ones.
-        let heard_peers =
-            peer_table.peer_ids().into_iter().filter(|peer| releases.of(*peer).is_some());
-        let nodes = BTreeSet::from_iter(membership.members().chain(heard_peers).chain([*node]));
-        group_status.set_release(ReleaseStatus {
-            versions,
-            program: self.replica().program().version(),
-            members: nodes
-                .iter()
-                .map(|member| (*member, release_of(*member).map(Release::versions)))
-                .collect(),
-            stopped: self.server.stop_reason(),
-            holds: nodes
-                .iter()
-                .filter_map(|member| Some((*member, release_of(*member)?.hold()?)))
-                .collect(),
-            failable: self.server.failable_place(),
-            stopped_on: nodes
-                .into_iter()
-                .filter(|member| releases.of(*member).is_some_and(Release::is_stopped))
-                .collect(),
-        });
     }
 }
 

@@ -6,10 +6,11 @@
 mod announcements;
 mod byzantine;
 mod change_notices;
-pub(crate) mod containment;
+mod containment;
 mod context;
 mod deliveries;
 pub(crate) mod disk;
+mod events;
 mod host;
 mod inbox;
 mod new_calls;

@@ -4,6 +4,9 @@
 //! there. A host that has mail instead goes to the next free thread. The replica's actor only passes
 //! calls on to it.
 //!
+//! Waking a thread costs more than passing a request on. So mail that runs none of the user's
+//! commands or queries gets a *light* turn on the thread of the roles, which needs its result anyway.
+//!
 //! The host belongs to [`Turns`] while it is idle, and otherwise to its [`Turn`]. It ends at
 //! [`Mail::Stop`], which its actor also sends when that ends. Its own handle is a weak one.
 
@@ -14,7 +17,7 @@ use std::{
 };
 
 use super::{
-    Inbox, Mail, Mailbox, ProtocolHandle, ReplicaHandle, ReplicaHost, containment::Watched,
+    Inbox, Mail, Mailbox, ProtocolHandle, ReplicaHandle, ReplicaHost, containment::Deputy,
 };
 #[cfg(test)]
 use crate::testing::virtual_time::bad_calls::{is_turn_struck, keep_until_process_ends};
@@ -34,7 +37,7 @@ pub(super) struct Turns {
     /// `None` once the replica has ended.
     queue: Mutex<Option<Queue>>,
     /// Set if there is a runner.
-    pub(super) watched: Option<Watched>,
+    pub(super) deputy: Option<Deputy>,
 }
 
 struct Queue {
@@ -47,22 +50,26 @@ struct Queue {
     is_watched: bool,
 }
 
-/// What a host has done since the watchdog's last look.
-pub(super) enum Look {
-    /// It has had no work, and is no longer watched.
-    Idle,
-    Moving,
-    /// It has work, and has finished none. These are its roles.
-    Stalled(Arc<dyn ProtocolHandle>),
-}
-
 /// Ends the replica if it is dropped with the host: after a stop, or by a thread that has ended.
 struct Turn {
     turns: Arc<Turns>,
     host: Option<Box<ReplicaHost>>,
+    is_light: bool,
 }
 
 impl ReplicaHost {
+    /// Returns whether this mail needs neither the disk nor a command or a query of the user.
+    fn is_light(&self, mail: &Mail) -> bool {
+        let is_passed_on = match mail {
+            Mail::Wake(_) | Mail::Requests(..) | Mail::Responses(_) => true,
+            Mail::Tick => !self.server.has_postponed_reads(),
+            Mail::Outputs(_) | Mail::Work { .. } | Mail::Run(_) | Mail::Stop => false,
+        };
+        is_passed_on
+            && self.context.disk.is_none()
+            && !self.context.group_status.feed.has_followers()
+    }
+
     /// Starts the host, and the replica's actor on a thread, by default on this one.
     pub(crate) fn launch(
         mut self: Box<Self>,
@@ -74,7 +81,7 @@ impl ReplicaHost {
             runner: watchdog.as_ref().map(|_| platform.new_runner()).transpose()?,
             home: self.context.home.clone(),
             queue: Mutex::new(None),
-            watched: watchdog.map(|watchdog| Watched::new(&mut self, watchdog)),
+            deputy: watchdog.map(|watchdog| Deputy::new(&mut self, watchdog)),
         });
         let launch_actor = self.context.kind.launch;
         let protocol = Arc::clone(&self.context.protocol);
@@ -96,40 +103,41 @@ impl Turns {
     pub(super) fn post(self: &Arc<Self>, mail: Mail) -> bool {
         let mut guard = lock(&self.queue);
         let Some(queue) = &mut *guard else { return false };
-        queue.mail.push_back(mail);
         let idle_host = queue.idle_host.take();
+        let is_light =
+            self.runner.is_some() && idle_host.as_ref().is_some_and(|host| host.is_light(&mail));
+        queue.mail.push_back(mail);
         let was_watched = mem::replace(&mut queue.is_watched, true);
         drop(guard);
-        if let Some(watched) = self.watched.as_ref().filter(|_| !was_watched) {
-            watched.watchdog.watch(self);
+        if let Some(deputy) = self.deputy.as_ref().filter(|_| !was_watched) {
+            deputy.watched.watchdog.watch(Arc::downgrade(self) as _);
         }
         if idle_host.is_some() {
-            self.request(Turn { turns: Arc::clone(self), host: idle_host });
+            self.request(Turn { turns: Arc::clone(self), host: idle_host, is_light });
         }
         true
     }
 
     fn request(&self, turn: Turn) {
         let has_replica = turn.host.as_ref().is_some_and(|host| host.server.has_replica());
+        let needs_runner = has_replica && !turn.is_light;
         let job = Box::new(move || turn.run());
         match &self.runner {
-            Some(runner) if has_replica => runner(job),
+            Some(runner) if needs_runner => runner(job),
             Some(_) | None => self.home.0.run(job),
         }
     }
 
-    pub(super) fn look(&self) -> Look {
-        let has_progressed =
-            |watched: &Watched| watched.tracker.has_progressed.swap(false, Relaxed);
-        if self.watched.as_ref().is_some_and(has_progressed) {
-            return Look::Moving;
-        }
-        let Some(queue) = &mut *lock(&self.queue) else { return Look::Idle };
-        if queue.idle_host.is_none() {
-            return Look::Stalled(Arc::clone(&queue.protocol));
-        }
-        queue.is_watched = false;
-        Look::Idle
+    /// Returns whether the host has no work. Its next mail then begins a new watch.
+    pub(super) fn end_watch_if_idle(&self) -> bool {
+        let Some(queue) = &mut *lock(&self.queue) else { return true };
+        queue.is_watched = queue.idle_host.is_none();
+        !queue.is_watched
+    }
+
+    /// Returns the host's roles, unless the replica has ended.
+    pub(super) fn protocol(&self) -> Option<Arc<dyn ProtocolHandle>> {
+        lock(&self.queue).as_ref().map(|queue| Arc::clone(&queue.protocol))
     }
 
     /// Removes some of the waiting mail.
@@ -151,6 +159,9 @@ impl Turn {
             let mut guard = lock(&turns.queue);
             let Some(queue) = &mut *guard else { return };
             queue.protocol = Arc::clone(&host.context.protocol);
+            if self.is_light && queue.mail.front().is_some_and(|mail| !host.is_light(mail)) {
+                break;
+            }
             let Some(mail) = queue.mail.pop_front() else {
                 queue.idle_host = self.host.take();
                 return;
@@ -159,7 +170,7 @@ impl Turn {
             if matches!(mail, Mail::Stop) {
                 return;
             }
-            let rest_of_work = host.handle(mail);
+            let rest_of_work = host.handle(mail, self.is_light);
             host.tracker.has_progressed.store(true, Relaxed);
             if let Some(rest_of_work) = rest_of_work {
                 turns.post(rest_of_work);
@@ -169,6 +180,7 @@ impl Turn {
                 break;
             }
         }
+        self.is_light = false;
         turns.request(self);
     }
 }
@@ -180,6 +192,7 @@ impl Drop for Turn {
             keep_until_process_ends(Self {
                 turns: Arc::clone(&self.turns),
                 host: self.host.take(),
+                is_light: false,
             });
         }
         let Some(host) = &mut self.host else { return };

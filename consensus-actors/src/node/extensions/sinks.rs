@@ -21,9 +21,10 @@ use crate::{
     },
     group::{
         calls::{encoding::encode, source::Source},
+        containment::Lookout,
         delivery::{SinkCall, SinkHandle},
     },
-    node::Node,
+    node::{Node, extensions::lookouts::post_lookout},
     replicated::{Command, Replicated},
 };
 
@@ -107,7 +108,9 @@ impl Node {
         }
         let (calls, received) = mpsc::unbounded_channel();
         self.shared.groups.add_sink(name, SinkHandle { calls, concurrency, replies_to })?;
-        let run = move || -> LocalFuture<()> { Box::pin(serve(new_handler(), received, time)) };
+        let lookout = post_lookout(&self.shared, format!("the sink {name:?}"), None);
+        let run =
+            move || -> LocalFuture<()> { Box::pin(serve(new_handler(), received, time, lookout)) };
         Ok(self.shared.surroundings.platform.run_on_own_thread("consensus-sink", Box::new(run))?)
     }
 }
@@ -132,12 +135,24 @@ fn erase<M: DeserializeOwned, R: 'static>(
 }
 
 /// Starts a task for each call of a sink, until the node stops.
-async fn serve(handler: Handler, mut calls: mpsc::UnboundedReceiver<SinkCall>, limit: Duration) {
+async fn serve(
+    handler: Handler,
+    mut calls: mpsc::UnboundedReceiver<SinkCall>,
+    limit: Duration,
+    lookout: Lookout,
+) {
     while let Some(SinkCall { id, message, result }) = calls.recv().await {
-        let handling = as_program("sink", Source::Sink.scope(handler(id, message)));
+        let handling = as_program("sink", Source::Sink.scope(handler(id.clone(), message)));
+        let lookout = lookout.clone();
         spawn_users(async move {
-            let handled = run_attempt(handling, limit).await;
-            result.send(handled.unwrap_or_else(|interruption| Err(explain(&interruption)))).ok();
+            let handled = match lookout.run(&id, limit, run_attempt(handling, limit)).await {
+                Ok(Ok(handled)) => handled,
+                Ok(Err(interruption)) => Err(explain(&interruption)),
+                Err(culprit) => {
+                    Err(Error::new(Code::Quarantined, format!("the message {id} waits: {culprit}")))
+                }
+            };
+            result.send(handled).ok();
         });
     }
 }

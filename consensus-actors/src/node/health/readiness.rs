@@ -12,7 +12,7 @@ use crate::{
         sharding::is_part_of,
         table::{CALL_TIME_MAX, CLOCK_ERROR_MAX, ELECTION_TIMEOUT},
     },
-    group::{hosted::Group, replica::containment::TIMEOUTS_OF_HANG, status::HANGS_IN_CALL},
+    group::{containment::TIMEOUTS_OF_HANG, hosted::Group, status::HANGS_IN_CALL},
     net::transport::{PeerHealth, REMOVED, Standing},
     node::{
         Shared,
@@ -30,10 +30,10 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     if node.request_gate.is_closed() {
         return Some("the node is stopping".to_owned());
     }
-    if let Some(reason) = dead_reason(node) {
+    let mut groups = node.groups.all();
+    if let Some(reason) = why_dead(node, &groups) {
         return Some(reason);
     }
-    let mut groups = node.groups.all();
     groups.retain(|name, _| only.is_none_or(|wanted| is_part_of(name, wanted)));
     if groups.is_empty() && (only.is_some() || node.catalog.is_starting()) {
         let which = if only.is_some() { "no such group" } else { "no group" };
@@ -88,17 +88,22 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
 
 /// Returns why only a restart can help the node.
 pub(crate) fn dead_reason(node: &Shared) -> Option<String> {
+    why_dead(node, &node.groups.all())
+}
+
+fn why_dead(node: &Shared, groups: &SortedMap<String, Arc<Group>>) -> Option<String> {
     let limit = node.settings.lock().get(&ELECTION_TIMEOUT) * SILENT_TIMEOUTS_MAX;
     let silence = node.groups.time_since_tick()?;
     if silence >= limit {
         return Some(format!("the node's thread has been blocked for {} s", silence.as_secs()));
     }
-    // No watchdog ends the process for an eventual group.
-    let (name, _) = node.groups.all().into_iter().find(|(name, group)| {
+    // The watchdog sees only the calls of an eventual group, and not its merges.
+    let (name, _) = groups.iter().find(|(name, group)| {
         let limit = || node.settings.lock().group(name).get(&CALL_TIME_MAX);
-        group.eventual().is_some_and(|data| data.silence() >= limit())
+        let is_in_call = group.log.status.hangs_in_call.load(Relaxed);
+        !is_in_call && group.eventual().is_some_and(|data| data.silence() >= limit())
     })?;
-    Some(format!("a call to {name} has not returned within `call_time_max`"))
+    Some(format!("the replica of {name} has been blocked for longer than `call_time_max`"))
 }
 
 /// Returns whether a call of the user's code keeps this node's replica from serving, and no other

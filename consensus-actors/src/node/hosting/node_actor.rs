@@ -25,11 +25,11 @@ use crate::{
         table::{CLOCK_ERROR_MAX, IDEMPOTENCY_KEY_LIFETIME, PLACEMENT, PROTOCOL},
     },
     group::{
+        containment::{ProgressFile, Watchdog},
         eventual::inbox::Inbox,
         hosted::{HostedType, Log},
         registry::Groups,
         replica::DiskResources,
-        replica::containment::{ProgressFile, Watchdog},
         spool::Spool,
         threads::GroupThreads,
         write_pause::WritePause,

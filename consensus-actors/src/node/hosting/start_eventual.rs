@@ -26,12 +26,13 @@ use crate::{
     config::{
         protocols::Protocol,
         table::{
-            CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEY_LIFETIME,
+            CALL_TIME_MAX, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEY_LIFETIME,
             IDEMPOTENCY_KEYS_MAX, VERSION_MAX,
         },
     },
     group::{
         calls::pending_call::CallSink,
+        containment::{CallTracker, Watchdog, Watched},
         eventual::{
             actor::{EventualReplica, Raise, Services, Stop},
             data_id,
@@ -78,13 +79,16 @@ impl NodeActor {
         let seed_index = config.restored_index;
         Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
         // Its actor runs the user's code, which must not delay other groups.
-        let thread = self.data.as_ref().map(|_| self.threads.start_own()).transpose()?;
+        let thread = self.data.as_ref().map(|_| self.threads.start_for_state()).transpose()?;
         let recovered = self.recover_data(machine, &name, id)?;
         let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, thread);
         let new = NewGroup::new(&name, HostedType::of_internal::<Metadata>());
         let log =
             self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
         log_slot.set(Arc::clone(&log.inbox) as _).ok();
+        if let Some(watchdog) = self.watchdog.clone() {
+            inbox.watch_calls(self.watched_data(watchdog, &name, &log));
+        }
         let (has_seed, seeded) = oneshot::channel();
         runtime::spawn(follow_log(log.clone(), Arc::clone(&inbox), seed_index, has_seed));
         Ok(Started {
@@ -93,6 +97,24 @@ impl NodeActor {
             log,
             eventual: Some((inbox, seeded)),
         })
+    }
+
+    /// Describes the replica of the data to the watchdog. Its hangs and notices pass for the log's.
+    fn watched_data(&self, watchdog: Watchdog, name: &str, log: &Log) -> Watched {
+        let settings = self.settings.group(name);
+        Watched {
+            watchdog,
+            tracker: Arc::new(CallTracker::new(Arc::clone(&log.status))),
+            node: self.settings.id,
+            group: GroupId::named(name),
+            name: name.into(),
+            links: self.links.clone(),
+            platform: Arc::clone(&self.surroundings.platform),
+            status: Arc::clone(&log.status),
+            election_timeout: settings.get(&ELECTION_TIMEOUT),
+            call_time_max: settings.get(&CALL_TIME_MAX),
+            is_on_disk: false,
+        }
     }
 
     /// Starts the replica of the data. Also returns the place for the client of its log.

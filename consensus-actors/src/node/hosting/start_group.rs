@@ -27,12 +27,13 @@ use crate::{
     },
     group::{
         calls::{pending_call::HostedGroupInfo, task_gate::TaskGate},
+        containment::Progress,
         hosted::{HostedType, Log},
         region::{RegionReplica, ShardedFamily},
         registry::Running,
         replica::{
             ByzantineContext, Inbox, ProtocolHandle, ReplicaContext, ReplicaHandle, ReplicaHost,
-            containment::Progress, disk::file::SeedPart,
+            disk::file::SeedPart,
         },
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},

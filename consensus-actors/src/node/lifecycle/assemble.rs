@@ -19,8 +19,8 @@ use crate::{
         table::{HEARTBEAT, STORAGE_MEMORY},
     },
     group::{
+        containment::{Culprits, ProgressFile, Watchdog},
         registry::Groups,
-        replica::containment::{ProgressFile, Watchdog},
         replica::{
             DiskResources,
             disk::file::{Budget, DirectoryId},
@@ -127,6 +127,8 @@ pub(crate) fn assemble(
     let limits = &surroundings.limits;
     let reports = &identity.reports;
     Coordinator::launch(&transactions, Arc::clone(&write_pause), limits, &metrics, reports);
+    let open_culprits = |data| Arc::new(Culprits::open(data, &platform, deps.has_crashed));
+    let culprits = deps.data.as_ref().map(open_culprits);
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
@@ -202,6 +204,7 @@ pub(crate) fn assemble(
         catalog: Catalog::new(id, Arc::clone(&groups)),
         groups,
         sagas: SagaRegistry::default(),
+        culprits,
         routes: RouteRegistry::default(),
         transactions,
         acceptors,

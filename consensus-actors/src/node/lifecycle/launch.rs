@@ -58,7 +58,7 @@ use crate::{
         Settings,
         table::{ELECTION_TIMEOUT, KEYS},
     },
-    group::replica::containment::ProgressFile,
+    group::containment::ProgressFile,
     net::{
         keys::Keys,
         transport::{

@@ -65,6 +65,18 @@ pub struct Request {
     pub timeout: Duration,
 }
 
+impl Request {
+    /// Returns bytes that are the same for calls with the same key and action.
+    #[doc(hidden)]
+    pub fn identity(&self) -> Vec<u8> {
+        let operation = match &self.action {
+            Action::Command(operation) | Action::Query(operation) => &operation[..],
+            Action::Delete => &[],
+        };
+        [operation, self.key.as_bytes()].concat()
+    }
+}
+
 compact_codec!(Request, "request to an eventual group");
 
 /// What a call does.
@@ -182,6 +194,12 @@ pub enum Failure {
     /// The caller's role does not allow the call.
     #[error("the caller's role, or the application, does not allow this call")]
     Forbidden,
+    /// An equal call has ended or blocked a peer.
+    #[error(
+        "an equal call has ended or blocked another node, so this one has not run; look for a \
+         recursion or a loop without an end"
+    )]
+    Harmful,
 }
 
 impl Failure {
@@ -203,7 +221,8 @@ impl Failure {
             | Self::NotYet(_)
             | Self::Panicked
             | Self::KeyReused
-            | Self::Forbidden => Outcome::NotApplied,
+            | Self::Forbidden
+            | Self::Harmful => Outcome::NotApplied,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Admits calls, and runs them on this replica's records.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
@@ -19,6 +21,7 @@ use crate::{
     base::{clocks::HybridTime, codec::to_compact, time::Time},
     contract::{log::Index, process::Ticket},
     state::{
+        containment::{Danger, Tracker},
         dot::{Dot, Writer},
         effects::EffectQuery,
         replica::scoped_to_state,
@@ -104,8 +107,24 @@ impl Replica {
         !is_closed && self.progress.view.has(self.config.node)
     }
 
+    /// Lets a host know which call runs, and refuse one that has harmed a peer.
+    #[doc(hidden)]
+    pub fn set_tracker(&mut self, tracker: Arc<dyn Tracker>) {
+        self.config.tracker = Some(tracker);
+    }
+
     /// Runs a call, unless it must merge other replicas first.
     pub(super) fn start(&mut self, call: Call, out: &mut Vec<Effect>) {
+        let Some(tracker) = self.config.tracker.clone() else { return self.run_call(call, out) };
+        // The host has let a suspected call wait already, so it passes for an early one here.
+        if tracker.enter_query(&call.request.identity(), Time::ZERO) == Err(Danger::Shown) {
+            return self.answer(call.ticket, Err(Failure::Harmful), out);
+        }
+        self.run_call(call, out);
+        tracker.leave();
+    }
+
+    fn run_call(&mut self, call: Call, out: &mut Vec<Effect>) {
         let result = match &call.request.action {
             Action::Query(_) if call.has_read => return self.run_query(call, out),
             Action::Query(_) => Ok(None),

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -21,6 +22,7 @@ use crate::{
         process::{GroupId, Ticket, Token},
     },
     state::{
+        containment::Tracker,
         dot::{Dot, Writer},
         replica::{KEY_LIFETIME, KEYS_MAX},
     },
@@ -56,6 +58,7 @@ pub struct Config {
     pub checkpoint_bytes: usize,
     /// The size of the journal's files.
     pub segment_bytes: usize,
+    pub(super) tracker: Option<Arc<dyn Tracker>>,
     pub(crate) bugs: Bugs<Mutant>,
 }
 
@@ -76,6 +79,7 @@ impl Config {
             version_max: u32::MAX,
             checkpoint_bytes: 16 << 20,
             segment_bytes: 16 << 20,
+            tracker: None,
             bugs: Bugs::default(),
         }
     }

@@ -10,9 +10,7 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{
-    GroupId, NodeId, Outcome, client::Admin, internal::UNAWAITED_TICKET, server::ProtocolInput,
-};
+use consensus_core::{GroupId, NodeId};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
@@ -23,17 +21,10 @@ use super::{
     tracker::{CallTracker, Running},
 };
 use crate::{
-    base::{clock::NodeClock, runtime},
-    group::{
-        calls::open_calls::OpenCalls,
-        replica::{
-            Mail, ProtocolHandle, ReplicaHost,
-            turns::{Look, Turns},
-        },
-        status::{GroupStatus, error_of_hang},
-    },
+    base::runtime,
+    group::status::GroupStatus,
     net::transport::{Item, Kind, Links},
-    surroundings::{Memory, Platform},
+    surroundings::Platform,
 };
 
 /// A replica hangs if it has not moved for so many election timeouts.
@@ -54,7 +45,7 @@ const LATENESS_MAX: Duration = Duration::from_millis(100);
 
 /// The way to the watchdog of a node. It looks only at the replicas that have work.
 #[derive(Clone)]
-pub(crate) struct Watchdog(mpsc::UnboundedSender<Weak<Turns>>);
+pub(crate) struct Watchdog(mpsc::UnboundedSender<Weak<dyn Watchable>>);
 
 impl Watchdog {
     /// Starts a watchdog on this thread, which looks once in each `period`.
@@ -65,54 +56,75 @@ impl Watchdog {
     }
 
     /// Watches a replica until it is idle.
-    pub(in crate::group::replica) fn watch(&self, turns: &Arc<Turns>) {
-        self.0.send(Arc::downgrade(turns)).ok();
+    pub(in crate::group) fn watch(&self, replica: Weak<dyn Watchable>) {
+        self.0.send(replica).ok();
     }
 }
 
-async fn watch_all(mut busy: mpsc::UnboundedReceiver<Weak<Turns>>, period: Duration) {
-    let mut watches: Vec<(Weak<Turns>, Stall)> = Vec::new();
+/// A replica, as far as the watchdog can reach it while it hangs.
+pub(in crate::group) trait Watchable: Send + Sync {
+    /// Returns `None` for a replica that is never watched.
+    fn watched(&self) -> Option<&Watched>;
+
+    fn look(&self) -> Look;
+
+    /// Acts for the replica, which has hung for `length`. It is called several times a second.
+    fn on_hang(&self, length: Duration, is_in_call: bool);
+
+    /// Takes back what `on_hang` has done.
+    fn on_end_of_hang(self: Arc<Self>) {}
+}
+
+/// What a replica has done since the watchdog's last look.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::group) enum Look {
+    /// It has had no work, and is no longer watched.
+    Idle,
+    Moving,
+    /// It has work, and has finished none.
+    Stalled,
+}
+
+async fn watch_all(mut busy: mpsc::UnboundedReceiver<Weak<dyn Watchable>>, period: Duration) {
+    let mut watches: Vec<(Weak<dyn Watchable>, Stall)> = Vec::new();
     loop {
         if watches.is_empty() {
-            let Some(turns) = busy.recv().await else { return };
-            watches.push((turns, Stall::default()));
+            let Some(replica) = busy.recv().await else { return };
+            watches.push((replica, Stall::default()));
         }
         let began = Instant::now();
         sleep(period).await;
         let passed = began.elapsed().min(period + LATENESS_MAX);
-        while let Ok(turns) = busy.try_recv() {
-            watches.push((turns, Stall::default()));
+        while let Ok(replica) = busy.try_recv() {
+            watches.push((replica, Stall::default()));
         }
-        watches.retain_mut(|(turns, stall)| {
-            turns.upgrade().is_some_and(|turns| stall.look(&turns, passed))
+        watches.retain_mut(|(replica, stall)| {
+            replica.upgrade().is_some_and(|replica| stall.look(&replica, passed))
         });
     }
 }
 
-/// What the watchdog needs of a replica whose host it cannot reach.
-pub(in crate::group::replica) struct Watched {
-    pub(in crate::group::replica) watchdog: Watchdog,
-    pub(in crate::group::replica) tracker: Arc<CallTracker>,
-    node: NodeId,
-    group: GroupId,
-    name: Arc<str>,
-    clock: NodeClock,
-    links: Links,
-    platform: Arc<dyn Platform>,
-    status: Arc<GroupStatus>,
-    open_calls: Arc<OpenCalls>,
-    election_timeout: Duration,
-    deadline: Duration,
-    call_time_max: Duration,
-    is_on_disk: bool,
+/// What the watchdog needs of each replica.
+pub(crate) struct Watched {
+    pub(crate) watchdog: Watchdog,
+    pub(crate) tracker: Arc<CallTracker>,
+    pub(crate) node: NodeId,
+    pub(crate) group: GroupId,
+    pub(crate) name: Arc<str>,
+    pub(crate) links: Links,
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) status: Arc<GroupStatus>,
+    pub(crate) election_timeout: Duration,
+    pub(crate) call_time_max: Duration,
+    pub(crate) is_on_disk: bool,
 }
 
 /// The time in which a replica has not moved, and what has been done about it.
 #[derive(Default)]
 struct Stall {
     length: Duration,
-    /// The memory of the process at the first look at a query.
-    memory: Option<Memory>,
+    /// The bytes that the process has used at the first look at a query.
+    first_memory: Option<u64>,
     /// The last notice, and the length at which it was sent.
     notice: Option<(Notice, Duration)>,
     /// The length at which the watchdog has last acted, if the replica hangs.
@@ -122,13 +134,13 @@ struct Stall {
 
 impl Stall {
     /// Looks at a replica after some time has `passed`. Returns false if it is idle.
-    fn look(&mut self, turns: &Arc<Turns>, passed: Duration) -> bool {
-        let Some(replica) = &turns.watched else { return false };
-        let look = turns.look();
-        let Look::Stalled(protocol) = look else {
-            std::mem::take(self).end(replica, turns);
-            return matches!(look, Look::Moving);
-        };
+    fn look(&mut self, watchable: &Arc<dyn Watchable>, passed: Duration) -> bool {
+        let Some(replica) = watchable.watched() else { return false };
+        let look = watchable.look();
+        if look != Look::Stalled {
+            std::mem::take(self).end(replica, watchable);
+            return look == Look::Moving;
+        }
         self.length += passed;
         let running = replica.tracker.running();
         // In memory, the framework's own work takes long only with the user's large states.
@@ -145,7 +157,8 @@ impl Stall {
         }
         let is_due = self.acted_at.is_none_or(|acted_at| self.length >= acted_at + ACT_EVERY);
         if self.is_hang(replica) && is_due {
-            self.act(replica, turns, &*protocol, is_in_call);
+            self.report_hang(replica, is_in_call);
+            watchable.on_hang(self.length, is_in_call);
         }
         true
     }
@@ -184,34 +197,21 @@ impl Stall {
     }
 
     fn has_grown(&mut self, replica: &Watched) -> bool {
-        let memory = replica.platform.memory();
-        memory.growth_since(*self.memory.get_or_insert(memory)) >= GROWTH_BYTES
+        let used = replica.platform.used_memory();
+        used >= *self.first_memory.get_or_insert(used) + GROWTH_BYTES
     }
 
-    fn act(
-        &mut self,
-        replica: &Watched,
-        turns: &Turns,
-        protocol: &dyn ProtocolHandle,
-        is_in_call: bool,
-    ) {
+    fn report_hang(&mut self, replica: &Watched, is_in_call: bool) {
         let Watched { node, name: group, status, .. } = replica;
         status.hangs_in_call.store(is_in_call, Relaxed);
         status.is_hanging.store(true, Relaxed);
         if self.acted_at.replace(self.length).is_none() {
             tracing::error!(%node, %group, "{}", status.cause_of_hang());
         }
-        replica.step_aside(protocol);
-        // A slow call may still end in time for the callers behind it.
-        if !is_in_call || self.length >= replica.deadline {
-            replica.turn_callers_away(turns);
-        }
-        let error = error_of_hang(group, status).having(Outcome::Unknown);
-        replica.open_calls.fail_overdue(replica.clock.now(), &error);
     }
 
     /// Takes back what was done, because the replica has moved.
-    fn end(self, replica: &Watched, turns: &Arc<Turns>) {
+    fn end(self, replica: &Watched, watchable: &Arc<dyn Watchable>) {
         if let Some((notice, _)) = self.notice {
             replica.send(Notice { phase: Phase::Ended, ..notice });
         }
@@ -222,32 +222,11 @@ impl Stall {
         tracing::info!(%node, %group, "the replica no longer hangs");
         status.is_hanging.store(false, Relaxed);
         status.hangs_in_call.store(false, Relaxed);
-        turns.post(Mail::Run(Box::new(|host| {
-            host.context.protocol.pass(ProtocolInput::Behind(host.is_behind));
-        })));
+        Arc::clone(watchable).on_end_of_hang();
     }
 }
 
 impl Watched {
-    pub(in crate::group::replica) fn new(host: &mut ReplicaHost, watchdog: Watchdog) -> Self {
-        Self {
-            watchdog,
-            tracker: Arc::clone(&host.tracker),
-            node: host.context.node,
-            group: host.context.group,
-            name: Arc::clone(&host.context.name),
-            clock: host.context.clock.clone(),
-            links: host.context.links.clone(),
-            platform: Arc::clone(&host.context.surroundings.platform),
-            status: Arc::clone(&host.context.group_status),
-            open_calls: Arc::clone(host.open_calls.insert(Arc::default())),
-            election_timeout: host.server.config().timeouts.retry_after,
-            deadline: host.server.config().deadline,
-            call_time_max: host.context.call_time_max,
-            is_on_disk: host.context.disk.is_some(),
-        }
-    }
-
     /// Sends a notice to the other members, as far as their releases know notices.
     fn send(&self, notice: Notice) {
         let bytes = rmp_serde::to_vec(&notice).expect("it has plain values");
@@ -269,7 +248,7 @@ impl Watched {
     fn end_process_for(&self, running: Running) {
         let what = match running {
             Running::Call(place) => format!("a call in entry {}", place.index),
-            Running::Query(_) => "a query".to_owned(),
+            Running::Query(_) => "a call".to_owned(),
         };
         let reason = format!(
             "{what} of {:?} has not returned within `call_time_max`, which is {:?}",
@@ -282,32 +261,5 @@ impl Watched {
                 platform.end_process_for_call(&reason);
             }
         }));
-    }
-
-    /// Has the roles take no more entries, and give the leadership to a replica that can use it.
-    fn step_aside(&self, protocol: &dyn ProtocolHandle) {
-        protocol.pass(ProtocolInput::Behind(true));
-        let (status, _) = self.status.read();
-        let is_free = |voter: NodeId| voter != self.node && !self.status.notices.is_busy(voter);
-        let has_successor = status.membership.voters().voters().any(is_free);
-        if status.leader == Some(self.node) && status.transfer.is_none() && has_successor {
-            protocol.pass(ProtocolInput::Admin(UNAWAITED_TICKET, Admin::Transfer { to: None }));
-        }
-    }
-
-    fn turn_callers_away(&self, turns: &Turns) {
-        let error = error_of_hang(&self.name, &self.status).having(Outcome::NotApplied);
-        // Peers and remote clients repeat a request that gets no answer.
-        let piles_up =
-            |mail: &Mail| matches!(mail, Mail::Wake(_) | Mail::Requests(..) | Mail::Tick);
-        let mut new_calls = Vec::new();
-        for mail in turns.take_mail(piles_up) {
-            if let Mail::Wake(wake) = mail {
-                wake.take_calls(&mut new_calls);
-            }
-        }
-        for call in new_calls {
-            call.refuse(error.clone());
-        }
     }
 }

@@ -100,10 +100,15 @@ impl Notices {
         self.has_any.store(!all.is_empty(), Relaxed);
     }
 
+    #[inline]
+    pub(in crate::group) fn is_empty(&self) -> bool {
+        !self.has_any.load(Relaxed)
+    }
+
     /// Checks that a query may run, which was first due at `asked_at`.
     #[inline]
     pub(super) fn check(&self, query: u64, asked_at: Time) -> Result<(), Danger> {
-        if self.has_any.load(Relaxed) { self.check_each(query, asked_at) } else { Ok(()) }
+        if self.is_empty() { Ok(()) } else { self.check_each(query, asked_at) }
     }
 
     #[cold]

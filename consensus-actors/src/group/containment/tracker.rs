@@ -27,7 +27,7 @@ const POSITION_BITS: u32 = u16::BITS;
 pub(super) enum Running {
     /// A call in the log.
     Call(Place),
-    /// The query with this hash.
+    /// The query with this hash, or the call to an eventual group.
     Query(u64),
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct CallTracker {
 }
 
 impl CallTracker {
-    pub(in crate::group::replica) fn new(status: Arc<GroupStatus>) -> Self {
+    pub(crate) fn new(status: Arc<GroupStatus>) -> Self {
         Self {
             status,
             has_progressed: Arc::default(),
@@ -59,13 +59,13 @@ impl CallTracker {
         }
     }
 
-    pub(super) fn set_progress(&self, progress: Progress) {
+    pub(in crate::group) fn set_progress(&self, progress: Progress) {
         *lock(&self.progress) = Some(progress);
         self.is_careful.store(true, Relaxed);
     }
 
     /// Frees the slot of a replica that is deleted.
-    pub(in crate::group::replica) fn free_slot(&self) {
+    pub(in crate::group) fn free_slot(&self) {
         if let Some(progress) = lock(&self.progress).take() {
             progress.free();
         }
@@ -74,7 +74,7 @@ impl CallTracker {
     /// Runs `step`, which applies the entries up to `last` at most, and returns the applied index.
     /// That is recorded before any result of these entries can leave the replica.
     #[inline]
-    pub(in crate::group::replica) fn record(&self, last: Index, step: impl FnOnce() -> Index) {
+    pub(in crate::group) fn record(&self, last: Index, step: impl FnOnce() -> Index) {
         let file = self.file_if_suspect_is_within(last);
         let _alone = file.as_ref().map(|file| lock(&file.suspects));
         let applied = step();
@@ -93,17 +93,37 @@ impl CallTracker {
     }
 
     /// Notes that the replica has applied all that was committed before this process began.
-    pub(super) fn on_caught_up(&self, applied: Index) {
+    pub(in crate::group) fn on_caught_up(&self, applied: Index) {
         self.is_careful.store(false, Relaxed);
         if let Some(progress) = &mut *lock(&self.progress) {
             progress.update(|slot| slot.finished = slot.finished.max(Some(applied)));
         }
     }
 
-    pub(super) fn withdraw_promise(&self) {
+    pub(in crate::group) fn withdraw_promise(&self) {
         if let Some(progress) = &mut *lock(&self.progress) {
             progress.update(|slot| slot.hold.iter_mut().for_each(|hold| hold.is_promise = false));
         }
+    }
+
+    /// Returns whether the replica has moved since the last time that this was asked.
+    pub(in crate::group) fn take_progress(&self) -> bool {
+        self.has_progressed.swap(false, Relaxed)
+    }
+
+    pub(in crate::group) fn is_in_call(&self) -> bool {
+        self.running().is_some()
+    }
+
+    /// Returns the hash of a query that was first due at `asked_at`, if it may run.
+    #[inline]
+    pub(in crate::group) fn check_query(
+        &self,
+        query: &[u8],
+        asked_at: Time,
+    ) -> Result<u64, Danger> {
+        let hash = XxHash3_64::oneshot(query).max(1);
+        self.status.notices.check(hash, asked_at).map(|()| hash)
     }
 
     /// Returns what the replica runs of the user's code, unless it does other work.
@@ -165,8 +185,7 @@ impl Tracker for CallTracker {
     }
 
     fn enter_query(&self, query: &[u8], asked_at: Time) -> Result<(), Danger> {
-        let hash = XxHash3_64::oneshot(query).max(1);
-        self.status.notices.check(hash, asked_at)?;
+        let hash = self.check_query(query, asked_at)?;
         // If the query ends the process, the entry before it must not be blamed.
         if self.is_careful.load(Relaxed)
             && let Some(progress) = &mut *lock(&self.progress)

@@ -183,7 +183,7 @@ impl Progress {
         &self.slot
     }
 
-    pub(super) fn hold(&self) -> Option<Hold> {
+    pub(in crate::group) fn hold(&self) -> Option<Hold> {
         self.slot.hold
     }
 
