@@ -135,7 +135,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A command or query of {{ $labels.group }} has blocked or ended {{ $labels.instance }}"
-          runbook: docs/quarantine.md#a-group-holds
+          runbook: docs/quarantine.md#a-replica-hangs
       - alert: CallQuarantined
         expr: max by (job, group) (consensus_quarantined_calls) > 0
         for: 1m
