@@ -32,6 +32,9 @@ async fn main(node: Node) -> consensus_actors::Result {
     if env::var_os("VAULT").is_some() {
         node.authorize(|call| call.operation != "export" || call.key != Some("secret"));
     }
+    if env::var_os("CHARTS").is_some() {
+        node.authorize(|call| call.operation != "scan" || call.caller != Some("reader"));
+    }
     node.routes(|config| _ = config.route("/who", None, web::get().to(who)))?;
     let shop = web::Data::new(node.host::<Shop>("shop").await?);
     if let Ok(path) = env::var("ROUTE") {

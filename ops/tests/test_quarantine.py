@@ -8,7 +8,7 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Case, eventually, start
+from cluster import Case, cli, credentials, eventually, start
 from manual import blocks, commands, steps
 
 PAGE = "docs/quarantine.md"
@@ -158,3 +158,17 @@ class Quarantine(Case):
         first.process.communicate()
         self.assertEqual(first.process.returncode, 70)
         second.call("count", "tallies/keys/acme", how="well")
+
+    def test_only_callers_that_may_list_keys_see_a_quarantined_one(self):
+        cli("tls", "init")
+        cli("tls", "client", "tls", "reader", "--role=read")
+        node = self.node(1, call_time_max="2s")
+        node.env["CHARTS"] = "1"
+        node.secure()
+        start([node])[0].call("set_boss", ACME, employee="ann", boss="ann")
+        Supervisor(self, [node])
+        repeat_until_quarantined([node], "escalate")
+        for path in ("/v1/findings", "/v1/quarantine?group=charts"):
+            eventually(lambda path=path: "acme" in str(node.request(path)))
+            self.assertNotIn("acme", str(node.request(path, tls=credentials("tls/reader"))))
+        self.assertIn("escalate", str(node.get("/v1/findings", tls=credentials("tls/reader"))))
