@@ -129,7 +129,7 @@ class Quarantine(Case):
         with contextlib.suppress(OSError):
             node.call("send", "desks/keys/acme", how="approve")
         refusal = "has ended or blocked this node, which no longer runs it"
-        eventually(lambda: refusal in node.cli("doctor", code=None))
+        eventually(lambda: refusal in node.log())
         self.assertEqual(supervisor.codes, [-signal.SIGABRT] * 3)
         node.call("send", "desks/keys/other", how="well")
         eventually(lambda: "audited other" in node.log())

@@ -18,13 +18,12 @@ const BATCH_MIN: usize = 16;
 /// next input, which is a tick at the latest.
 const GAP_MAX: Duration = Duration::from_micros(100);
 
-/// A replica on disk runs on another thread, and waking that costs more than applying an entry. So
-/// it gets the entries that no caller waits for only once in this time.
-const ON_DISK_PERIOD: Duration = Duration::from_millis(20);
+/// Waking a runner costs more than applying an entry. So a replica that needs one, and whose state
+/// no stream follows, gets the entries that no caller waits for only once in this time.
+const LAZY_PERIOD: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct OutputQueue {
-    is_for_disk: bool,
     outputs: Vec<ProtocolOutput>,
     /// The entries that follow `outputs`.
     entries: Vec<Decided>,
@@ -36,18 +35,14 @@ pub(super) struct OutputQueue {
 }
 
 impl OutputQueue {
-    pub(super) fn new(is_for_disk: bool) -> Self {
-        Self { is_for_disk, ..Self::default() }
-    }
-
-    pub(super) fn push_entries(&mut self, now: Time, mut entries: Vec<Decided>) {
+    pub(super) fn push_entries(&mut self, now: Time, mut entries: Vec<Decided>, is_lazy: bool) {
         let is_awaited = |entry: &Decided| entry.ticket.is_some() || entry.index <= self.read_at;
-        self.is_urgent |=
-            now >= self.due || entries.len() >= BATCH_MIN || entries.iter().any(is_awaited);
-        if !self.is_for_disk {
+        self.is_urgent |= now >= self.due || entries.iter().any(is_awaited);
+        if !is_lazy {
+            self.is_urgent |= entries.len() >= BATCH_MIN;
             self.due = now + GAP_MAX;
         } else if self.is_urgent {
-            self.due = now + ON_DISK_PERIOD;
+            self.due = now + LAZY_PERIOD;
         }
         if self.entries.is_empty() {
             self.entries = entries
@@ -98,7 +93,11 @@ mod tests {
     const NOW: Time = Time::ZERO;
 
     fn push(queue: &mut OutputQueue, index: u64, ticket: Option<Ticket>) {
-        queue.push_entries(NOW, vec![Decided { index: Index(index), command: None, ticket }]);
+        queue.push_entries(
+            NOW,
+            vec![Decided { index: Index(index), command: None, ticket }],
+            false,
+        );
     }
 
     /// Returns a queue that keeps entry 2.
@@ -123,14 +122,15 @@ mod tests {
     }
 
     #[test]
-    fn later_entries_do_not_extend_the_wait_on_disk() {
-        let mut queue = OutputQueue::new(true);
-        push(&mut queue, 1, None);
+    fn later_entries_do_not_extend_a_lazy_wait() {
+        let entry = |index| vec![Decided { index: Index(index), command: None, ticket: None }];
+        let mut queue = OutputQueue::default();
+        queue.push_entries(NOW, entry(1), true);
         queue.take();
-        let later = NOW + ON_DISK_PERIOD / 2;
-        queue.push_entries(later, vec![Decided { index: Index(2), command: None, ticket: None }]);
+        let later = NOW + LAZY_PERIOD / 2;
+        queue.push_entries(later, entry(2), true);
         assert!(queue.can_wait(later));
-        assert!(!queue.can_wait(NOW + ON_DISK_PERIOD));
+        assert!(!queue.can_wait(NOW + LAZY_PERIOD));
     }
 
     #[test]

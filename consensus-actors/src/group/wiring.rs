@@ -130,7 +130,8 @@ pub(crate) struct Channels {
     pub(crate) archive: Addr<Archive>,
     pub(crate) links: Links,
     pub(crate) replica: ReplicaHandle,
-    pub(crate) is_on_disk: bool,
+    /// Whether the replica applies entries on another thread than that of the roles.
+    pub(crate) has_runner: bool,
 }
 
 impl Channels {
@@ -204,8 +205,8 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
         self.channels.send(&mut self.arena, messages);
     }
 
-    fn is_replica_on_disk(&self) -> bool {
-        self.channels.is_on_disk
+    fn is_replica_lazy(&self) -> bool {
+        self.channels.has_runner && !self.publisher.group_status.feed.has_followers()
     }
 
     fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {

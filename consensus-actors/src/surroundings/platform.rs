@@ -53,6 +53,9 @@ pub(crate) trait Platform: Send + Sync {
     /// Returns what runs the turns of one replica. Most are short, but any may block.
     fn new_runner(&self) -> io::Result<Workers>;
 
+    /// Lets waiting turns pass one that blocks. The watchdog calls this at each look.
+    fn review_runners(&self) {}
+
     /// Returns how often the watchdog looks at these turns. It must see a query several times in
     /// the 30 ms that a recursion takes to overflow a runner's stack.
     fn watch_period(&self) -> Duration {
@@ -155,6 +158,10 @@ impl Platform for SystemPlatform {
 
     fn new_runner(&self) -> io::Result<Workers> {
         runners::shared()
+    }
+
+    fn review_runners(&self) {
+        runners::review();
     }
 
     fn random(&self) -> io::Result<u64> {

@@ -1,21 +1,24 @@
 //! The threads on which all replicas take their turns.
 //!
 //! Most of their jobs take microseconds, and waking a thread costs more than that. So one thread
-//! runs job after job. But any job may block, on the disk or in the user's code. While jobs wait, a
-//! second thread therefore watches the queue, and joins in if the queue does not move.
+//! runs job after job. But any job may block, on the disk or in the user's code. So another thread
+//! joins in if the queue does not move. That is checked at each new job, and at each [`review`].
 
 use std::{
+    cell::Cell,
     collections::VecDeque,
-    io, mem,
+    io,
     sync::{Arc, LazyLock, Mutex, MutexGuard},
     thread::{self, Thread},
     time::{Duration, Instant},
 };
 
-use super::{Job, Workers, memory::with_state_stack, workers::start_spare_thread};
-use crate::base::{abort::AbortOnPanic, sync::lock};
+use tokio::runtime::Handle;
 
-/// After a job has waited this long, one more thread runs jobs.
+use super::{Job, Workers, memory::with_state_stack, workers::start_spare_thread};
+use crate::base::{abort::AbortOnPanic, runtime::spawn_on, sync::lock};
+
+/// After a job has waited or run for this long, one more thread runs jobs.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// A thread ends after so long without a job, unless it is the last.
@@ -43,22 +46,37 @@ struct State {
     threads: usize,
     /// The number of threads that are in a job.
     running: usize,
-    /// The number of jobs that have begun.
-    begun: u64,
+    /// When the last job has begun.
+    moved_at: Option<Instant>,
     /// The last one is woken first, so that the others can end.
     sleeping: Vec<Thread>,
-    watcher: Option<Thread>,
     /// Whether some thread is expected to ask for another job soon.
     has_runner: bool,
     /// Whether a thread was woken, and has not looked at the queue yet.
     is_waking: bool,
 }
 
+static SHARED: LazyLock<Arc<Runners>> = LazyLock::new(|| {
+    Runners::new(thread::available_parallelism().map_or(0, usize::from).max(THREADS))
+});
+
+thread_local! {
+    static COLLECTS_JOBS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// From now on, a job from this thread wakes a runner only when the other ready tasks have run. The
+/// turns of several groups then share one wake-up, and their next entries share one sync.
+pub(super) fn collect_jobs_on_this_thread() {
+    COLLECTS_JOBS.set(true);
+}
+
+/// Wakes another thread if the queue does not move. It must be called often while jobs wait.
+pub(super) fn review() {
+    SHARED.review();
+}
+
 /// Returns the runners of this process. Fails if not even one thread can be started.
 pub(super) fn shared() -> io::Result<Workers> {
-    static SHARED: LazyLock<Arc<Runners>> = LazyLock::new(|| {
-        Runners::new(thread::available_parallelism().map_or(0, usize::from).max(THREADS))
-    });
     // The runners may take all threads that the process is allowed to have.
     start_spare_thread()?;
     let mut state = lock(&SHARED.state);
@@ -76,16 +94,39 @@ impl Runners {
     fn add(self: &Arc<Self>, job: Job) {
         let mut state = lock(&self.state);
         state.waiting.push_back((Instant::now(), job));
-        self.wake_if_needed(state);
+        let is_first = state.waiting.len() == 1;
+        if state.has_runner || !COLLECTS_JOBS.get() {
+            self.wake_if_needed(state);
+        } else if is_first {
+            drop(state);
+            self.review_after_ready_tasks();
+        }
     }
 
-    /// Makes sure that the waiting jobs have both a runner and a watcher.
+    fn review_after_ready_tasks(self: &Arc<Self>) {
+        // A thread that ends also drops its tasks, and with them the last owners of replicas.
+        let review = ReviewOnDrop(Arc::clone(self));
+        if let Ok(runtime) = Handle::try_current() {
+            spawn_on(&runtime, async move { drop(review) });
+        }
+    }
+
+    fn review(self: &Arc<Self>) {
+        self.wake_if_needed(lock(&self.state));
+    }
+
+    fn needs_another_thread(&self, state: &State) -> bool {
+        let Some((waits_since, _)) = state.waiting.front() else { return false };
+        let Some(moved_at) = state.moved_at.filter(|_| state.has_runner) else { return true };
+        let is_slow = moved_at.min(*waits_since).elapsed() >= WAIT_MAX;
+        is_slow && (state.running < self.usual_threads || moved_at.elapsed() >= STANDSTILL_MAX)
+    }
+
     fn wake_if_needed(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        let is_attended = state.is_waking || (state.has_runner && state.watcher.is_some());
-        if state.waiting.is_empty() || is_attended {
+        if state.is_waking || !self.needs_another_thread(&state) {
             return;
         }
-        if let Some(thread) = state.sleeping.pop().or_else(|| state.watcher.clone()) {
+        if let Some(thread) = state.sleeping.pop() {
             state.is_waking = true;
             drop(state);
             thread.unpark();
@@ -111,39 +152,9 @@ impl Runners {
         let mut state = lock(&self.state);
         loop {
             state.is_waking = false;
-            let mut is_needed = !state.has_runner;
-            if state.has_runner && state.watcher.is_none() && !state.waiting.is_empty() {
-                state = self.watch(state);
-                is_needed = !state.waiting.is_empty();
-            }
-            if is_needed {
-                state = self.run_jobs(state);
-            }
+            state = self.run_jobs(state);
             let Some(woken) = self.sleep(state) else { return };
             state = woken;
-        }
-    }
-
-    /// Waits until the queue is empty, or needs this thread.
-    fn watch<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-        state.watcher = Some(thread::current());
-        let mut begun = state.begun;
-        let mut moved_at = Instant::now();
-        loop {
-            drop(state);
-            thread::park_timeout(WAIT_MAX);
-            state = lock(&self.state);
-            state.is_waking = false;
-            if mem::replace(&mut begun, state.begun) != begun {
-                moved_at = Instant::now();
-            }
-            let has_room =
-                state.running < self.usual_threads || moved_at.elapsed() >= STANDSTILL_MAX;
-            let is_overdue = |(since, _): &(Instant, Job)| has_room && since.elapsed() >= WAIT_MAX;
-            if !state.has_runner || state.waiting.front().is_none_or(is_overdue) {
-                state.watcher = None;
-                return state;
-            }
         }
     }
 
@@ -153,7 +164,7 @@ impl Runners {
     ) -> MutexGuard<'a, State> {
         while let Some((_, job)) = state.waiting.pop_front() {
             state.has_runner = true;
-            state.begun += 1;
+            state.moved_at = Some(Instant::now());
             state.running += 1;
             self.wake_if_needed(state);
             job();
@@ -184,6 +195,14 @@ impl Runners {
     }
 }
 
+struct ReviewOnDrop(Arc<Runners>);
+
+impl Drop for ReviewOnDrop {
+    fn drop(&mut self) {
+        self.0.review();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::{RwLock, mpsc};
@@ -207,10 +226,14 @@ mod tests {
                 runners.add(Box::new(move || sender.send(()).unwrap()));
             }
             for _ in 0..round % 7 {
-                ended.recv_timeout(Duration::from_secs(60)).expect("a job is never run");
+                let began = Instant::now();
+                while ended.recv_timeout(WAIT_MAX).is_err() {
+                    assert!(began.elapsed() < Duration::from_secs(60), "a job is never run");
+                    runners.review();
+                }
             }
         }
-        // Besides the 13 that are blocked, a few have run the other jobs, and one has watched.
+        // Besides the 13 that are blocked, a few have run the other jobs.
         assert!((14..=20).contains(&lock(&runners.state).threads));
     }
 }

@@ -9,7 +9,7 @@ use std::{
 use actix::{Actor, Addr, ArbiterHandle, Context, dev::channel};
 use tokio::sync::oneshot;
 
-use super::Job;
+use super::{Job, runners};
 use crate::base::{runtime, sync::lock};
 
 /// The capacity that actix gives to the mailbox of a new actor.
@@ -148,6 +148,7 @@ impl SystemThread {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(started.send(Err(error))),
             };
+            runners::collect_jobs_on_this_thread();
             actix_rt::System::with_tokio_rt(|| runtime).block_on(async move {
                 started.send(Ok(actix_rt::Arbiter::current())).ok();
                 if stopped.await.is_err() {

@@ -48,10 +48,10 @@ const LATENESS_MAX: Duration = Duration::from_millis(100);
 pub(crate) struct Watchdog(mpsc::UnboundedSender<Weak<dyn Watchable>>);
 
 impl Watchdog {
-    /// Starts a watchdog on this thread, which looks once in each `period`.
-    pub(crate) fn start(period: Duration) -> Self {
+    /// Starts a watchdog on this thread.
+    pub(crate) fn start(platform: &Arc<dyn Platform>) -> Self {
         let (sender, busy) = mpsc::unbounded_channel();
-        runtime::spawn(watch_all(busy, period));
+        runtime::spawn(watch_all(busy, Arc::clone(platform)));
         Self(sender)
     }
 
@@ -85,7 +85,11 @@ pub(in crate::group) enum Look {
     Stalled,
 }
 
-async fn watch_all(mut busy: mpsc::UnboundedReceiver<Weak<dyn Watchable>>, period: Duration) {
+async fn watch_all(
+    mut busy: mpsc::UnboundedReceiver<Weak<dyn Watchable>>,
+    platform: Arc<dyn Platform>,
+) {
+    let period = platform.watch_period();
     let mut watches: Vec<(Weak<dyn Watchable>, Stall)> = Vec::new();
     loop {
         if watches.is_empty() {
@@ -94,6 +98,7 @@ async fn watch_all(mut busy: mpsc::UnboundedReceiver<Weak<dyn Watchable>>, perio
         }
         let began = Instant::now();
         sleep(period).await;
+        platform.review_runners();
         let passed = began.elapsed().min(period + LATENESS_MAX);
         while let Ok(replica) = busy.try_recv() {
             watches.push((replica, Stall::default()));

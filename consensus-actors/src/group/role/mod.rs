@@ -103,7 +103,8 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     }
     /// Publishes [`Hosted::take_new_keys`].
     fn publish_keys(&mut self, _: EpochKeys) {}
-    fn is_replica_on_disk(&self) -> bool {
+    /// Returns whether the replica is costly to wake, and no stream waits for its entries.
+    fn is_replica_lazy(&self) -> bool {
         false
     }
 }
@@ -155,7 +156,7 @@ impl<P: Hosted> RoleContext<P> {
             state,
             slot,
             clock,
-            outputs: OutputQueue::new(sink.is_replica_on_disk()),
+            outputs: OutputQueue::default(),
             sink,
             effects,
             durable,
@@ -201,6 +202,7 @@ impl<P: Hosted> RoleContext<P> {
         }
         let mut compact = None;
         let mut has_commit = false;
+        let is_lazy = self.sink.is_replica_lazy();
         while let Some((token, ..)) = self.deferred.front()
             && *token <= self.durable
         {
@@ -221,7 +223,7 @@ impl<P: Hosted> RoleContext<P> {
                 },
                 Effect::Apply(decided) => {
                     has_commit = true;
-                    outputs.push_entries(now, decided);
+                    outputs.push_entries(now, decided, is_lazy);
                 }
                 Effect::ReadReady { ticket, at } => {
                     outputs.push(ProtocolOutput::ReadReady { ticket, at });
@@ -247,7 +249,7 @@ impl<P: Hosted> RoleContext<P> {
             messages.shrink_to(BUFFERED_MAX);
         }
         // A commit that comes without new entries may be the last one, for which a watch waits.
-        let may_collect = !(has_commit && records.is_empty());
+        let may_collect = is_lazy || !(has_commit && records.is_empty());
         let durable = if records.is_empty() { None } else { self.sink.persist(records) };
         records.clear();
         records.shrink_to(BUFFERED_MAX);

@@ -27,7 +27,7 @@ use crate::{
     },
     group::{
         calls::{pending_call::HostedGroupInfo, task_gate::TaskGate},
-        containment::Progress,
+        containment::{Progress, Watchdog},
         hosted::{HostedType, Log},
         region::{RegionReplica, ShardedFamily},
         registry::Running,
@@ -343,6 +343,7 @@ impl NodeActor {
     ) -> Result<(Log, Option<Thread>)> {
         let mut config = self.server_config(&new, signer.as_ref())?;
         let is_on_disk = self.is_on_disk(&new);
+        let watchdog = self.watchdog_of(&new);
         config.is_restoring = cut.is_some() || is_on_disk;
         let state =
             self.prepare_files(&new, cut)?.unwrap_or_else(|| new.kind.state.replica(config.group));
@@ -384,8 +385,7 @@ impl NodeActor {
             disk: is_on_disk.then(|| self.disk.clone()),
             recover: self.recovery_of(group),
             home: thread.clone().unwrap_or_else(|| self.thread.clone()),
-            // The framework's own states are small and quick, and save the hand-over.
-            watchdog: self.watchdog.clone().filter(|_| is_on_disk || !kind.state.is_internal),
+            watchdog,
             call_time_max: settings.get(&CALL_TIME_MAX),
             data: self.data.clone(),
             surroundings: self.surroundings.clone(),
@@ -411,6 +411,12 @@ impl NodeActor {
             services: Arc::clone(&self.transactions) as _,
         };
         Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))
+    }
+
+    /// Returns the watchdog, if the replica takes its turns on the runners. The framework's own
+    /// states are small and quick, and save the hand-over.
+    fn watchdog_of(&self, new: &NewGroup) -> Option<Watchdog> {
+        self.watchdog.clone().filter(|_| self.is_on_disk(new) || !new.kind.state.is_internal)
     }
 
     /// Returns what finishes the transactions of failed coordinators in a group.
@@ -491,6 +497,7 @@ impl NodeActor {
         let state = new.kind.state;
         let storage = new.storage();
         let is_on_disk = self.is_on_disk(&new);
+        let has_runner = self.watchdog_of(&new).is_some();
         let first_snapshot = self.move_into_memory(&new, cut.clone())?;
         let seed_part = self.seed_part(&new, cut.as_ref());
         let progress = self.progress_of(&new, cut.as_ref());
@@ -522,7 +529,7 @@ impl NodeActor {
             archive: self.archive.clone(),
             links: self.links.clone(),
             replica: replica.clone(),
-            is_on_disk,
+            has_runner,
         };
         let publisher = StatusPublisher {
             group,

@@ -158,7 +158,7 @@ pub(crate) fn assemble(
         dispatch: dispatch.clone(),
         thread: deps.thread.clone(),
         threads: GroupThreads::new(Arc::clone(&platform)),
-        watchdog: deps.data.as_ref().map(|_| Watchdog::start(platform.watch_period())),
+        watchdog: deps.data.as_ref().map(|_| Watchdog::start(&platform)),
         progress: deps.progress,
         groups: Arc::clone(&groups),
         quorums: Arc::default(),
