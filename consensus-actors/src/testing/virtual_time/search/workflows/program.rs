@@ -141,6 +141,8 @@ pub(in crate::testing::virtual_time::search) struct Stage {
     pub(super) are_steps_renamed: bool,
     /// Is notified when a call or transaction has taken effect, before its result is recorded.
     pub(super) noted: Arc<Notify>,
+    /// Runs once, after a transaction and before its result is reported.
+    pub(super) after_transaction: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Stage {
@@ -241,6 +243,10 @@ impl Theatre {
                 let check = till.check_luck(matches!(next, Move::ShakyTransaction));
                 let transaction = self.tills.transaction().call(till.note(id.clone())).call(check);
                 if flow.transaction("book", transaction).await?.is_ok() {
+                    let after_transaction = lock(&self.outside).stage.after_transaction.take();
+                    if let Some(act) = after_transaction {
+                        act();
+                    }
                     lock(&self.outside).stage.noted.notify_one();
                     diary.notes.push(id);
                 }

@@ -123,11 +123,15 @@ fn restart_keeps_signals_and_changes_keys() {
 fn outlive_key(operation: Move, result: serde_json::Value) {
     run(calm_plan(1), async move |service, _| {
         let noted = Arc::clone(&lock(&service.outside).stage.noted);
+        if matches!(operation, Move::Transaction) {
+            let groups = Arc::clone(&service.hosts()[0].shared().groups);
+            let stop_runs = Box::new(move || groups.stop("scripts.1-of-1"));
+            lock(&service.outside).stage.after_transaction = Some(stop_runs);
+        }
         start(&service, KEY, &[operation]).await;
         noted.notified().await;
         if matches!(operation, Move::Transaction) {
             // The till stores the key only with the decision, and must do so before the outage.
-            service.hosts()[0].shared().groups.stop("scripts.1-of-1");
             theatre(&service).tills.at(KEY).notes().await.unwrap();
         }
         lose_power_for(&service, Duration::from_secs(2 * 86_400)).await;
