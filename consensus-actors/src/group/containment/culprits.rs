@@ -83,13 +83,13 @@ impl Culprits {
     pub(crate) fn post_lookout(
         self: &Arc<Self>,
         what: String,
-        call_time_max: Duration,
+        blocking_max: Duration,
         node_thread: &Thread,
     ) -> Lookout {
         let post = Arc::new(Post {
             culprits: Arc::clone(self),
             what,
-            call_time_max,
+            blocking_max,
             offset: self.next_offset.fetch_add((STRIKES_OF_CULPRIT * STRIKE_BYTES) as u64, Relaxed),
             notes: self.has_crashed.then(|| self.path.open_or_create().ok()).flatten(),
             turn: Mutex::default(),
@@ -107,7 +107,8 @@ struct Post {
     culprits: Arc<Culprits>,
     /// What runs on the thread, for the log.
     what: String,
-    call_time_max: Duration,
+    /// For how long a poll may block beyond the time limit of its attempt.
+    blocking_max: Duration,
     /// The thread's place in the file.
     offset: u64,
     /// The file, if each poll is noted there.
@@ -165,8 +166,8 @@ impl Post {
         let file = path.open_or_create();
         file.and_then(|file| file.write_at(self.offset, strikes.as_flattened())).ok();
         platform.end_process_for_call(&format!(
-            "{} has blocked its thread beyond its time limit for `call_time_max`, which is {:?}",
-            self.what, self.call_time_max
+            "{} has blocked its thread beyond its time limit for {:?}; see `call_time_max`",
+            self.what, self.blocking_max
         ));
     }
 }
@@ -182,7 +183,7 @@ async fn end_process_if_blocked(post: Weak<Post>) {
         blocked_for = if turn == last_turn { blocked_for + CHECK_EVERY } else { Duration::ZERO };
         last_turn = turn;
         if let Some(work) = turn.work
-            && blocked_for >= turn.time_limit.saturating_add(post.call_time_max)
+            && blocked_for >= turn.time_limit.saturating_add(post.blocking_max)
         {
             let platform = Arc::clone(&post.culprits.platform);
             return platform.run_blocking(Box::new(move || post.end_process_for(work)));

@@ -22,5 +22,5 @@ pub(crate) use self::{
     notices::{Notice, Notices},
     progress_file::{Progress, ProgressFile},
     tracker::CallTracker,
-    watchdog::{TIMEOUTS_OF_HANG, Watchdog, Watched},
+    watchdog::{TIMEOUTS_OF_HANG, Watchdog, Watched, time_limit_of_rank},
 };

@@ -43,6 +43,12 @@ const ACT_EVERY: Duration = Duration::from_millis(200);
 /// pass for a hang.
 const LATENESS_MAX: Duration = Duration::from_millis(100);
 
+/// Returns how long code may block a node that has `rank` others before it. Several nodes may block
+/// at once. So each waits longer than the one before it, and the other groups keep their quorums.
+pub(crate) fn time_limit_of_rank(call_time_max: Duration, rank: usize) -> Duration {
+    call_time_max.saturating_add((call_time_max / 2).saturating_mul(rank as u32))
+}
+
 /// The way to the watchdog of a node. It looks only at the replicas that have work.
 #[derive(Clone)]
 pub(crate) struct Watchdog(mpsc::UnboundedSender<Weak<dyn Watchable>>);
@@ -243,11 +249,9 @@ impl Watched {
         }
     }
 
-    /// Returns how long a call may take on this node. All replicas begin a command at once. So each
-    /// member waits longer than the one before it, and the other groups keep their quorums.
     fn time_limit(&self) -> Duration {
         let rank = self.status.membership().members().filter(|member| *member < self.node).count();
-        self.call_time_max.saturating_add((self.call_time_max / 2).saturating_mul(rank as u32))
+        time_limit_of_rank(self.call_time_max, rank)
     }
 
     fn end_process_for(&self, running: Running) {
