@@ -41,7 +41,8 @@ pub(super) fn check_hold(group: &str, hold: &HoldStatus, out: &mut Findings) {
         "`skip-entry {group} {index}` on one of the nodes that hold fails the call, and loses its \
          change even if its caller has got a reply"
     );
-    let retry = "with SIGTERM, and start it with a release that can run the call, or more memory";
+    let retry = "with SIGTERM, and start it with a release that can run the call, or more memory; \
+                 if something else has ended the nodes, the same release will do";
     let fix = match outlook {
         HoldOutlook::EndsByItself => {
             "wait, and restart each node that ends; the group resolves this by itself".to_owned()

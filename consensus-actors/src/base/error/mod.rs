@@ -284,7 +284,7 @@ impl Error {
                 Code::Quarantined,
                 "a call with this name and key has ended or blocked the nodes that ran it, so this \
                  one has not run; look for a recursion or a loop without an end, and see \
-                 `quarantine list`",
+                 `quarantine list`; a query is not listed there, and may run again after a minute",
             ),
             Rejection::NotYet => (
                 Code::NotYet,
