@@ -90,6 +90,13 @@ impl Chart {
 #[replica(keyed = String, outbox)]
 struct Desk {
     sent: u64,
+    pile: Option<Box<Sheet>>,
+}
+
+#[allow(clippy::use_self, reason = "the derives repeat the type")]
+#[derive(Clone, Serialize, Deserialize, Deterministic)]
+struct Sheet {
+    below: Option<Box<Sheet>>,
 }
 
 #[replicated]
@@ -98,6 +105,14 @@ impl Desk {
     fn send(&mut self, how: String, cx: &mut Cx<Self>) {
         self.sent += 1;
         cx.send(AUDIT, how);
+    }
+
+    /// It needs no recursion, but each later copy of the state does.
+    #[command]
+    fn pile_up(&mut self, sheets: u32) {
+        for _ in 0..sheets {
+            self.pile = Some(Box::new(Sheet { below: self.pile.take() }));
+        }
     }
 }
 

@@ -143,6 +143,18 @@ class Quarantine(Case):
         eventually(lambda: "completed" in node.cli("saga", "show", "orders", harmless))
         self.assertEqual(len(supervisor.codes), 4)
 
+    def test_a_state_that_cannot_be_copied_stops_ending_its_node(self):
+        [node] = self.start_with_cycle({"AUDITS": "1"}, count=1, digest_every="1s")
+        supervisor = Supervisor(self, [node])
+        desk = "/v1/groups/desks/keys/acme/commands"
+        with contextlib.suppress(OSError):
+            node.request(f"{desk}/pile_up", {"sheets": 3_000_000}, headers={"Consensus-Deadline": "20s"})
+        eventually(lambda: node.request(f"{desk}/send", {"how": "well"})[1].get("code") == "CX143", seconds=60)
+        eventually(lambda: "cannot store a snapshot of desks" in node.cli("doctor", code=None))
+        node.call("send", "desks/keys/other", how="well")
+        self.assertEqual(set(supervisor.codes), {-signal.SIGABRT})
+        self.assertLessEqual(len(supervisor.codes), 5)
+
     def test_a_call_to_an_eventual_group_ends_one_node(self):
         first, second, third = self.start_with_cycle({"AUDITS": "1"}, call_time_max="3s")
         path, headers = "/v1/groups/tallies/keys/acme/commands/count", {"Consensus-Deadline": "20s"}

@@ -223,6 +223,7 @@ mod tests {
             running: Some(place),
             suspect: Some(index),
             hold: Some(Hold { place, earlier: Some((index, index)), is_promise: true }),
+            unfinished_copies: u8::MAX,
         };
         let bytes = encode(&slot);
         assert_eq!(decode(&bytes), Some(slot));

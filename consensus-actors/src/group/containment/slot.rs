@@ -34,13 +34,23 @@ pub(super) struct Slot {
     /// The entry in which a process has ended once.
     pub(super) suspect: Option<Index>,
     pub(super) hold: Option<Hold>,
+    /// How many copies of the whole state have begun since one has last ended.
+    pub(super) unfinished_copies: u8,
 }
 
 impl Slot {
     /// Returns the slot of a replica that has none. With `has_past`, it may have run before.
     pub(super) fn new(storage: GroupId, writer: Writer, has_past: bool) -> Self {
         let finished = (!has_past).then_some(Index::ZERO);
-        Self { storage, writer, finished, running: None, suspect: None, hold: None }
+        Self {
+            storage,
+            writer,
+            finished,
+            running: None,
+            suspect: None,
+            hold: None,
+            unfinished_copies: 0,
+        }
     }
 
     /// Returns the slot for a new process.
@@ -59,6 +69,7 @@ impl Slot {
         // An operator has changed something, such as the program or its memory.
         if !has_crashed || writer.build != self.writer.build {
             self.suspect = None;
+            self.unfinished_copies = 0;
             self.hold.take_if(|hold| !hold.is_promise);
         }
         Self { writer, ..self }

@@ -14,13 +14,19 @@ use consensus_core::{
 };
 use twox_hash::XxHash3_64;
 
-use super::progress_file::{Progress, ProgressFile};
+use super::{
+    progress_file::{Progress, ProgressFile},
+    slot::Slot,
+};
 #[cfg(test)]
 use crate::testing::virtual_time::bad_calls::unwind_struck_turn;
 use crate::{base::sync::lock, group::status::GroupStatus};
 
 /// The bits of a packed place that have its position. The others have its index.
 const POSITION_BITS: u32 = u16::BITS;
+
+/// After so many processes have ended in a copy of its state, a replica makes no more.
+const UNFINISHED_COPIES_MAX: u8 = 2;
 
 /// What a replica runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,9 +84,7 @@ impl CallTracker {
         let file = self.file_if_suspect_is_within(last);
         let _alone = file.as_ref().map(|file| lock(&file.suspects));
         let applied = step();
-        if let Some(progress) = &mut *lock(&self.progress) {
-            progress.update(|slot| slot.finish(applied));
-        }
+        self.update_slot(|slot| slot.finish(applied));
     }
 
     fn file_if_suspect_is_within(&self, last: Index) -> Option<Arc<ProgressFile>> {
@@ -92,18 +96,36 @@ impl CallTracker {
         (progress.slot().suspect? <= last).then(|| Arc::clone(&progress.file))
     }
 
-    /// Notes that the replica has applied all that was committed before this process began.
-    pub(in crate::group) fn on_caught_up(&self, applied: Index) {
-        self.is_careful.store(false, Relaxed);
+    /// Runs `copy`, which clones the whole state. A state that is nested too deeply overflows the
+    /// stack there, and no call of the log could be failed for that.
+    pub(in crate::group) fn record_copy<T>(&self, copy: impl FnOnce() -> T) -> T {
+        self.update_slot(|slot| slot.unfinished_copies = slot.unfinished_copies.saturating_add(1));
+        let copied = copy();
+        self.update_slot(|slot| slot.unfinished_copies = 0);
+        copied
+    }
+
+    /// Returns whether copies of the state have ended the last processes.
+    pub(in crate::group) fn are_copies_deadly(&self) -> bool {
+        let progress = lock(&self.progress);
+        progress.as_ref().is_some_and(|own| own.slot().unfinished_copies >= UNFINISHED_COPIES_MAX)
+    }
+
+    #[inline]
+    fn update_slot(&self, change: impl FnOnce(&mut Slot)) {
         if let Some(progress) = &mut *lock(&self.progress) {
-            progress.update(|slot| slot.finished = slot.finished.max(Some(applied)));
+            progress.update(change);
         }
     }
 
+    /// Notes that the replica has applied all that was committed before this process began.
+    pub(in crate::group) fn on_caught_up(&self, applied: Index) {
+        self.is_careful.store(false, Relaxed);
+        self.update_slot(|slot| slot.finished = slot.finished.max(Some(applied)));
+    }
+
     pub(in crate::group) fn withdraw_promise(&self) {
-        if let Some(progress) = &mut *lock(&self.progress) {
-            progress.update(|slot| slot.hold.iter_mut().for_each(|hold| hold.is_promise = false));
-        }
+        self.update_slot(|slot| slot.hold.iter_mut().for_each(|hold| hold.is_promise = false));
     }
 
     /// Returns whether the replica has moved since the last time that this was asked.
@@ -187,10 +209,8 @@ impl Tracker for CallTracker {
     fn enter_query(&self, query: &[u8], asked_at: Time) -> Result<(), Danger> {
         let hash = self.check_query(query, asked_at)?;
         // If the query ends the process, the entry before it must not be blamed.
-        if self.is_careful.load(Relaxed)
-            && let Some(progress) = &mut *lock(&self.progress)
-        {
-            progress.update(|slot| slot.running = None);
+        if self.is_careful.load(Relaxed) {
+            self.update_slot(|slot| slot.running = None);
         }
         self.has_progressed.store(true, Relaxed);
         self.query.store(hash, Relaxed);

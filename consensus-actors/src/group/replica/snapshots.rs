@@ -396,7 +396,7 @@ impl ReplicaHost {
         if let Some(standby) = &mut self.snapshots.standby {
             standby.with_copy(move |copy| report(copy.machine()));
         } else if self.has_room_for_copy() {
-            let state = self.replica().machine().copy(None);
+            let state = self.tracker.record_copy(|| self.replica().machine().copy(None));
             let workers =
                 self.context.disk.as_ref().map_or(&self.context.workers, |disk| &disk.scanners);
             workers(Box::new(move || report(&*state)));
@@ -446,7 +446,7 @@ impl ReplicaHost {
         };
         // The standby copy may be busy, and all groups are paused until this is answered.
         if self.has_room_for_copy() {
-            receive(StateView::of_copy(self.replica().copy()))
+            receive(self.view_of_copy())
         } else {
             self.view_state(Box::new(receive))
         }
@@ -456,7 +456,7 @@ impl ReplicaHost {
     pub(super) fn renew_standby(&mut self) {
         let renewed = match &self.context.standby_workers {
             Some(workers) if self.server.has_replica() && self.has_room_for_copy() => {
-                Some(Standby::new(self.replica(), workers))
+                Some(self.tracker.record_copy(|| Standby::new(self.replica(), workers)))
             }
             Some(_) | None => None,
         };
@@ -485,11 +485,18 @@ impl ReplicaHost {
         Arc::clone(&self.context.surroundings.platform)
     }
 
+    /// Without room, the replica lends its state. Encoding that checks the depth, unlike a clone.
     fn has_room_for_copy(&self) -> bool {
         // A node in memory behaves the same on every machine. A copy on disk shares the file.
-        self.context.data.is_none()
-            || self.on_disk.is_some()
-            || self.platform().memory().without(self.replica().key_bytes()).has_room_for_copy()
+        if self.context.data.is_none() || self.on_disk.is_some() {
+            return true;
+        }
+        let memory = self.platform().memory().without(self.replica().key_bytes());
+        memory.has_room_for_copy() && !self.tracker.are_copies_deadly()
+    }
+
+    fn view_of_copy(&self) -> StateView {
+        StateView::of_copy(self.tracker.record_copy(|| self.replica().copy()))
     }
 
     /// Calls `read` on a worker, with the replica as it is now. The replica must have its state.
@@ -501,7 +508,7 @@ impl ReplicaHost {
         let view = if !needs_state {
             StateView::of_copy(Inspection(self.replica()).copy_of_tables())
         } else if self.has_room_for_copy() {
-            StateView::of_copy(self.replica().copy())
+            self.view_of_copy()
         } else {
             // As for a digest, a leader keeps its role, because all replicas are read at once.
             self.lend()
@@ -513,12 +520,13 @@ impl ReplicaHost {
     fn view_state(&mut self, receive: Box<dyn FnOnce(StateView) + Send>) {
         let is_limited = self.context.data.is_some();
         let platform = self.platform();
+        let tracker = Arc::clone(&self.tracker);
         match (self.has_room_for_copy(), &mut self.snapshots.standby) {
-            (true, None) => receive(StateView::of_copy(self.replica().copy())),
+            (true, None) => receive(self.view_of_copy()),
             (_, Some(standby)) => standby.with_copy(move |copy| {
                 // The standby copy may have grown while it caught up.
                 if !is_limited || platform.memory().without(copy.key_bytes()).has_room_for_copy() {
-                    return receive(StateView::of_copy(copy.copy()));
+                    return receive(StateView::of_copy(tracker.record_copy(|| copy.copy())));
                 }
                 let (sender, returned) = mpsc::channel();
                 let give_back = Box::new(move |lent| drop(sender.send(lent)));
@@ -551,8 +559,8 @@ impl ReplicaHost {
         let ReplicaContext { node, name: group, .. } = &self.context;
         tracing::warn!(
             %node, %group,
-            "there is not enough memory for a copy of the state, so this replica pauses while the \
-             state is written; raise the memory limit to avoid that"
+            "there is not enough memory for a copy of the state, or such a copy has ended this node, \
+             so this replica pauses while the state is written; raise the memory limit to avoid that"
         );
         self.input(Input::LongLoan);
     }

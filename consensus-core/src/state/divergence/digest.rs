@@ -13,7 +13,7 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     base::{
-        msgpack::{first_value, read_value},
+        msgpack::{STATE_DEPTH_MAX, first_value, read_value},
         sorted::SortedSet,
     },
     state::fields::encoded_fields,
@@ -135,6 +135,10 @@ impl Hasher {
                 self.add(read_value(value).ok()?);
                 rest = rest.get(value.len()..)?;
             } else if let Some((collection, values, after)) = Collection::begin(rest) {
+                // The encoder recurses, and would overflow the stack. No snapshot has such a state.
+                if self.open.len() > usize::from(STATE_DEPTH_MAX) {
+                    return None;
+                }
                 self.open.push((collection, values));
                 rest = after;
             } else {
