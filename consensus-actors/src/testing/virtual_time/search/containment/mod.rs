@@ -46,6 +46,9 @@ const STORM: Duration = Duration::from_secs(5);
 /// The key of the bad call in each round, and its id. Its neighbours have the adjacent ids.
 const ROUNDS: [(&str, u64); 2] = [("mine", 10), ("pit", 20)];
 
+/// The id of the command that creates a bad call's state is higher by this.
+const CREATION_OFFSET: u64 = 2;
+
 /// The id of a quarantined call's repeat is higher by this.
 const REPEAT_OFFSET: u64 = 100;
 
@@ -82,6 +85,11 @@ pub(super) async fn play(service: &Rc<Service>, random: &mut Random) -> Told {
     let mut told = Told::default();
     let has_mishaps = random.chance(400);
     for (key, id) in ROUNDS {
+        if service.plan.has_people {
+            // An erasure ends the quarantine of a key that has no state.
+            let creation = Note::command(key, id + CREATION_OFFSET);
+            assert_eq!(creation.settle(service, 0).await, Fate::Applied);
+        }
         warm_up(service).await;
         told.0.extend(play_round(service, Note::command(key, id), has_mishaps, random).await);
     }
