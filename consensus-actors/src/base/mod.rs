@@ -11,6 +11,7 @@ pub(crate) mod hidden;
 pub(crate) mod invariants;
 pub(crate) mod json;
 pub(crate) mod known_bugs;
+pub(crate) mod pulse;
 pub(crate) mod runtime;
 pub(crate) mod simulation;
 pub(crate) mod suggest;

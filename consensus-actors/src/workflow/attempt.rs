@@ -1,6 +1,6 @@
 //! One attempt at an operation, and what follows if it fails.
 
-use std::{future::poll_fn, rc::Rc, sync::Arc, time::Duration};
+use std::{rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{WallTime, internal::Backoff, saga::Retry};
@@ -15,7 +15,6 @@ use super::{
     commands::Report,
     history::{Finish, HistoryId, Occurrence, Outcome, Task},
     limits::shortened,
-    threads::Pulse,
 };
 use crate::{
     base::{
@@ -23,6 +22,7 @@ use crate::{
         attempt::{Interruption, run_attempt},
         error::Result,
         known_bugs::mutant,
+        pulse::Pulse,
     },
     group::calls::{pending_call::CallSink, source::Source},
     surroundings::Surroundings,
@@ -219,9 +219,8 @@ async fn run_code(
     pulse: &Pulse,
     time_limit: Duration,
 ) -> Attempted {
-    let mut attempt = std::pin::pin!(run_attempt(code, time_limit));
-    let watched = poll_fn(|cx| pulse.poll_step(time_limit, || attempt.as_mut().poll(cx)));
-    watched.await.unwrap_or_else(|interruption| {
+    let ended = pulse.allow(time_limit, run_attempt(code, time_limit)).await;
+    ended.unwrap_or_else(|interruption| {
         Err(Setback::Passing(match interruption {
             Interruption::Panicked(message) => describe_panic(&message),
             Interruption::TimedOut(limit) => {

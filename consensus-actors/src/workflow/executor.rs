@@ -23,12 +23,13 @@ use super::{
     replay::{Halt, Replay, drive},
     runs::{Runs, query},
     state::Run,
-    threads::{Handled, Pulse, Threads},
+    threads::{Handled, Threads},
     values::read_stored,
 };
 use crate::{
     base::{
         error::{Code, Error, Result},
+        pulse::Pulse,
         runtime::LocalFuture,
         simulation::as_program,
         sync::lock,

@@ -13,7 +13,7 @@ use std::{
     future::poll_fn,
     pin::pin,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use twox_hash::XxHash3_64;
 
 use crate::{
-    base::sync::lock,
+    base::pulse::{LOOK_EVERY, Onlooker, Pulse},
     surroundings::{
         DiskPath, Platform, Thread,
         disk::{File, Open},
@@ -35,7 +35,8 @@ const STRIKES_OF_CULPRIT: usize = 2;
 
 const STRIKE_BYTES: usize = size_of::<u64>();
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The note of a thread between two polls.
+const NO_WORK: u64 = 0;
 
 /// Why an attempt has not run.
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +63,7 @@ impl Culprits {
         let path = data.join("attempts");
         let content = if has_crashed { path.read().unwrap_or_default() } else { Vec::new() };
         let mut notes = content.as_chunks::<STRIKE_BYTES>().0.to_vec();
-        notes.retain(|note| *note != [0; STRIKE_BYTES]);
+        notes.retain(|note| *note != NO_WORK.to_le_bytes());
         let kept = notes.as_flattened();
         if kept.is_empty() {
             path.remove_if_present().ok();
@@ -79,22 +80,22 @@ impl Culprits {
         }
     }
 
-    /// Returns the lookout for one thread, and lets the node's thread watch it.
+    /// Returns the lookout for one thread, and lets the node's thread watch it. `blocking_max`
+    /// returns for how long a poll may block beyond the time limit of its attempt.
     pub(crate) fn post_lookout(
         self: &Arc<Self>,
         what: String,
-        blocking_max: Duration,
+        blocking_max: impl Fn() -> Duration + Send + 'static,
         node_thread: &Thread,
     ) -> Lookout {
         let post = Arc::new(Post {
             culprits: Arc::clone(self),
             what,
-            blocking_max,
             offset: self.next_offset.fetch_add((STRIKES_OF_CULPRIT * STRIKE_BYTES) as u64, Relaxed),
             notes: self.has_crashed.then(|| self.path.open_or_create().ok()).flatten(),
-            turn: Mutex::default(),
+            pulse: Pulse::default(),
         });
-        node_thread.spawn(end_process_if_blocked(Arc::downgrade(&post)));
+        node_thread.spawn(end_process_if_blocked(Arc::downgrade(&post), blocking_max));
         Lookout(Some(post))
     }
 }
@@ -107,22 +108,11 @@ struct Post {
     culprits: Arc<Culprits>,
     /// What runs on the thread, for the log.
     what: String,
-    /// For how long a poll may block beyond the time limit of its attempt.
-    blocking_max: Duration,
     /// The thread's place in the file.
     offset: u64,
     /// The file, if each poll is noted there.
     notes: Option<Box<dyn File>>,
-    turn: Mutex<Turn>,
-}
-
-/// One poll of an attempt, or the time between two.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Turn {
-    number: u64,
-    /// The hash of the work; `None` between polls.
-    work: Option<u64>,
-    time_limit: Duration,
+    pulse: Pulse,
 }
 
 impl Lookout {
@@ -140,53 +130,46 @@ impl Lookout {
             return Err(Culprit);
         }
         let mut attempt = pin!(attempt);
-        let watched = poll_fn(|cx| {
-            post.begin_turn(Some(work), time_limit);
+        let noted = poll_fn(|cx| {
+            post.note(work);
             let polled = attempt.as_mut().poll(cx);
-            post.begin_turn(None, Duration::ZERO);
+            post.note(NO_WORK);
             polled
         });
-        Ok(watched.await)
+        Ok(post.pulse.show(work, post.pulse.allow(time_limit, noted)).await)
     }
 }
 
 impl Post {
-    fn begin_turn(&self, work: Option<u64>, time_limit: Duration) {
+    fn note(&self, work: u64) {
         if let Some(file) = &self.notes {
-            file.write_at(self.offset, &work.unwrap_or(0).to_le_bytes()).ok();
+            file.write_at(self.offset, &work.to_le_bytes()).ok();
         }
-        let mut turn = lock(&self.turn);
-        *turn = Turn { number: turn.number + 1, work, time_limit };
     }
 
     /// Makes work that blocks its thread a culprit at once, and ends the process. It may block.
-    fn end_process_for(&self, work: u64) {
+    fn end_process_for(&self, work: u64, blocked_for: Duration) {
         let Culprits { path, platform, .. } = &*self.culprits;
         let strikes = [work.to_le_bytes(); STRIKES_OF_CULPRIT];
         let file = path.open_or_create();
         file.and_then(|file| file.write_at(self.offset, strikes.as_flattened())).ok();
         platform.end_process_for_call(&format!(
-            "{} has blocked its thread beyond its time limit for {:?}; see `call_time_max`",
-            self.what, self.blocking_max
+            "{} has blocked its thread beyond its time limit for {blocked_for:?}; see \
+             `call_time_max`",
+            self.what
         ));
     }
 }
 
-/// Counts its own checks instead of reading a clock, so a pause of the whole process blames no work.
-async fn end_process_if_blocked(post: Weak<Post>) {
-    let mut last_turn = Turn::default();
-    let mut blocked_for = Duration::ZERO;
+async fn end_process_if_blocked(post: Weak<Post>, blocking_max: impl Fn() -> Duration) {
+    let mut onlooker = Onlooker::default();
     loop {
-        sleep(CHECK_EVERY).await;
+        sleep(LOOK_EVERY).await;
         let Some(post) = post.upgrade() else { return };
-        let turn = *lock(&post.turn);
-        blocked_for = if turn == last_turn { blocked_for + CHECK_EVERY } else { Duration::ZERO };
-        last_turn = turn;
-        if let Some(work) = turn.work
-            && blocked_for >= turn.time_limit.saturating_add(post.blocking_max)
-        {
+        let limit = blocking_max();
+        if let Some(work) = onlooker.look(&post.pulse, limit) {
             let platform = Arc::clone(&post.culprits.platform);
-            return platform.run_blocking(Box::new(move || post.end_process_for(work)));
+            return platform.run_blocking(Box::new(move || post.end_process_for(work, limit)));
         }
     }
 }

@@ -15,6 +15,11 @@ pub(crate) fn post_lookout(node: &Shared, what: String, group: Option<&str>) -> 
         None => settings.get(&CALL_TIME_MAX),
     };
     drop(settings);
-    let rank = node.identity.peer_table.peer_ids().iter().filter(|peer| **peer < node.id).count();
-    culprits.post_lookout(what, time_limit_of_rank(call_time_max, rank), &node.thread)
+    let (id, peer_table) = (node.id, node.identity.peer_table.clone());
+    // Members come and go while the node runs.
+    let blocking_max = move || {
+        let rank = peer_table.peer_ids().iter().filter(|peer| **peer < id).count();
+        time_limit_of_rank(call_time_max, rank)
+    };
+    culprits.post_lookout(what, blocking_max, &node.thread)
 }
