@@ -38,7 +38,7 @@ use crate::{
 const STATUS_EVERY: Duration = Duration::from_millis(100);
 
 /// The maximum number of calls that wait until a new group has begun, or for a peer's equal call.
-const EARLY_CALLS_MAX: usize = 8_192;
+const WAITING_CALLS_MAX: usize = 8_192;
 
 /// For how long a node expects its removal after it was last told of it. An operator may give up.
 const LEAVING_FOR: Duration = Duration::from_secs(30);
@@ -71,13 +71,21 @@ pub(crate) struct EventualReplica {
     leaving: Range<Time>,
     /// The open writes at the level `one` that may wait for their session, and so run much later.
     session_writes: BTreeSet<Ticket>,
-    /// The calls that wait until the group has begun, with their deadlines; `None` once it has.
-    early: Option<Vec<(Time, Request, Caller)>>,
+    has_begun: bool,
     /// `None` in a cluster in memory.
     watched: Option<Arc<WatchedCalls>>,
-    /// The calls that wait until a peer has ended an equal one, with the times of their arrival.
-    suspected: Vec<(Time, Request, Caller)>,
+    /// The calls that cannot start yet, in the order of their arrival.
+    waiting: Vec<Arrival>,
     idle: Vec<oneshot::Sender<()>>,
+}
+
+/// A call that the core has not seen yet.
+struct Arrival {
+    asked_at: Time,
+    request: Request,
+    caller: Caller,
+    /// The answer at the deadline, once the call has had to wait.
+    obstacle: Option<Failure>,
 }
 
 impl EventualReplica {
@@ -90,7 +98,7 @@ impl EventualReplica {
             are_watches_closed: false.into(),
         });
         let actor = Self {
-            early: core.status().voters.is_empty().then(Vec::new),
+            has_begun: !core.status().voters.is_empty(),
             core,
             services,
             shared: Arc::clone(&shared),
@@ -102,7 +110,7 @@ impl EventualReplica {
             leaving: Time::ZERO..Time::ZERO,
             session_writes: BTreeSet::new(),
             watched: None,
-            suspected: Vec::new(),
+            waiting: Vec::new(),
             idle: Vec::new(),
         };
         (actor, shared)
@@ -115,38 +123,54 @@ impl EventualReplica {
         self.watched = Some(watched);
     }
 
-    fn is_suspected(&self, request: &Request, asked_at: Time) -> bool {
-        self.watched.as_ref().is_some_and(|watched| watched.is_suspected(request, asked_at))
-    }
-
-    /// Starts the calls that have just arrived, unless they must wait for a peer's equal call.
+    /// Takes the calls that have just arrived.
     fn take_calls(&mut self) {
-        let now = self.services.clock.now();
-        let mut calls = lock(&self.shared.calls).as_mut().map(mem::take).unwrap_or_default();
-        let suspected = calls.extract_if(.., |(request, _)| self.is_suspected(request, now));
-        for (request, caller) in Vec::from_iter(suspected) {
-            if self.suspected.len() < EARLY_CALLS_MAX {
-                self.suspected.push((now, request, caller));
-            } else {
-                caller.answer(&self.services.group, Err(Failure::Busy(EARLY_CALLS_MAX)));
-            }
-        }
-        self.start_calls(calls);
+        let asked_at = self.services.clock.now();
+        let calls = lock(&self.shared.calls).as_mut().map(mem::take).unwrap_or_default();
+        let arrive = |(request, caller)| Arrival { asked_at, request, caller, obstacle: None };
+        self.waiting.extend(calls.into_iter().map(arrive));
+        self.review_waiting_calls();
     }
 
-    /// Starts the suspected calls whose wait is over, and ends those whose deadlines have passed.
-    fn review_suspected_calls(&mut self) {
-        for (asked_at, mut request, caller) in mem::take(&mut self.suspected) {
-            let waited = self.services.clock.now().since(asked_at);
-            if waited >= request.timeout {
-                caller.answer(&self.services.group, Err(Failure::Harmful));
-            } else if self.is_suspected(&request, asked_at) {
-                self.suspected.push((asked_at, request, caller));
-            } else {
-                request.timeout -= waited;
-                self.start_calls(vec![(request, caller)]);
+    /// Starts the calls that need not wait, and ends those whose deadlines have passed.
+    fn review_waiting_calls(&mut self) {
+        let now = self.services.clock.now();
+        let mut ready = Vec::with_capacity(self.waiting.len());
+        // A write must not pass an earlier one to its key.
+        let mut blocked_keys = BTreeSet::new();
+        for mut call in mem::take(&mut self.waiting) {
+            let waited = now.since(call.asked_at);
+            if let Some(failure) = call.obstacle.take().filter(|_| waited >= call.request.timeout) {
+                call.caller.answer(&self.services.group, Err(failure));
+                continue;
             }
+            let is_write = !matches!(call.request.action, Action::Query(_));
+            let is_blocked = is_write && blocked_keys.contains(&call.request.key);
+            let queued = is_blocked.then_some(Failure::Busy(self.waiting.len()));
+            let Some(obstacle) = self.obstacle_of(&call).or(queued) else {
+                call.request.timeout = call.request.timeout.saturating_sub(waited);
+                ready.push((call.request, call.caller));
+                continue;
+            };
+            if self.waiting.len() >= WAITING_CALLS_MAX {
+                call.caller.answer(&self.services.group, Err(Failure::Busy(WAITING_CALLS_MAX)));
+                continue;
+            }
+            if is_write && !is_blocked {
+                blocked_keys.insert(call.request.key.clone());
+            }
+            self.waiting.push(Arrival { obstacle: Some(obstacle), ..call });
         }
+        self.start_calls(ready);
+    }
+
+    /// Returns why a call must wait: the group has not begun, or a peer is stuck in an equal call.
+    fn obstacle_of(&self, call: &Arrival) -> Option<Failure> {
+        if !self.has_begun && self.services.peer_table.standing() == Standing::Member {
+            return Some(Failure::NoReplica);
+        }
+        let is_suspected = self.watched.as_ref()?.is_suspected(&call.request, call.asked_at);
+        is_suspected.then_some(Failure::Harmful)
     }
 
     /// Notifies `waiter` when no caller waits.
@@ -171,11 +195,6 @@ impl EventualReplica {
             }
             if self.is_excluded {
                 caller.answer(&self.services.group, Err(Failure::NoReplica));
-            } else if let Some(early) =
-                self.early.as_mut().filter(|calls| calls.len() < EARLY_CALLS_MAX)
-                && self.services.peer_table.standing() == Standing::Member
-            {
-                early.push((self.services.clock.now() + request.timeout, request, caller));
             } else {
                 self.ticket = Ticket(self.ticket.0 + 1);
                 self.callers.insert(self.ticket, caller);
@@ -186,22 +205,6 @@ impl EventualReplica {
             }
         }
         self.step(vec![Input::Calls(calls)]);
-    }
-
-    /// Ends the early calls whose deadlines have passed. Starts the others if the group has begun.
-    fn review_early_calls(&mut self, has_begun: bool) {
-        let Some(early) = &mut self.early else { return };
-        let now = self.services.clock.now();
-        for (_, _, caller) in early.extract_if(.., |(deadline, ..)| *deadline <= now) {
-            caller.answer(&self.services.group, Err(Failure::NoReplica));
-        }
-        if let Some(early) = self.early.take_if(|_| has_begun) {
-            let calls = early.into_iter().map(|(deadline, mut request, caller)| {
-                request.timeout = deadline.since(now);
-                (request, caller)
-            });
-            self.start_calls(calls.collect());
-        }
     }
 
     /// Passes inputs to the core, carries out their effects, and publishes the status when it is due.
@@ -230,7 +233,7 @@ impl EventualReplica {
                 | Standing::OldDisk(_) => true,
             };
         }
-        if self.callers.is_empty() {
+        if self.callers.is_empty() && self.waiting.is_empty() {
             for waiter in self.idle.drain(..) {
                 _ = waiter.send(());
             }
@@ -364,12 +367,13 @@ impl Handler<Step> for EventualReplica {
 
     fn handle(&mut self, Step(inputs): Step, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
-        let has_begun = inputs.iter().any(
+        self.has_begun |= inputs.iter().any(
             |input| matches!(input, Input::Metadata(_, members) if !members.voters.is_empty()),
         );
         self.step(inputs);
-        self.review_early_calls(has_begun);
-        self.review_suspected_calls();
+        if !self.waiting.is_empty() {
+            self.review_waiting_calls();
+        }
     }
 }
 

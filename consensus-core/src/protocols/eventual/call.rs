@@ -144,7 +144,7 @@ pub enum Failure {
     )]
     NoReplica,
     /// Too many calls are in progress.
-    #[error("{0} calls are in progress, which is the maximum; wait, then call again")]
+    #[error("{0} calls are ahead of this one; wait, then call again")]
     Busy(usize),
     /// The group keeps too many idempotency keys.
     #[error("the group keeps {0} idempotency keys, the maximum; raise `idempotency_keys_max`")]
