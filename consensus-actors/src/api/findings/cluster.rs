@@ -19,10 +19,7 @@ use crate::{
         replica::disk::file::{AWAITS_PEER, FILE_DELETED, RowError},
         status::{HANGS, HANGS_IN_CALL},
     },
-    net::{
-        tls::{PUBLIC_WARN_DAYS, WARN_DAYS},
-        transport::SAME_FOUNDERS,
-    },
+    net::transport::SAME_FOUNDERS,
 };
 
 /// The limits beyond which there is a finding. `ops/alerts.yml` has the same ones.
@@ -502,8 +499,8 @@ impl<'a> Cluster<'a> {
                 "free space, but delete nothing in the data directory; check with `df`",
             );
         }
-        check_tls(status, out);
-        check_services(status, out);
+        super::certificates::check(status, out);
+        super::services::check(status, out);
         let Some(directory) = &status.directory else { return };
         if directory.acceptors_lost {
             out.add(ACCEPTORS_LOST, "read docs/decisions.md, then run `accept-loss`");
@@ -831,57 +828,6 @@ impl<'a> Cluster<'a> {
                     "run `doctor` there",
                 ),
             }
-        }
-    }
-}
-
-fn check_tls(status: &NodeStatus, out: &mut Findings) {
-    let node = status.node;
-    let tls = status.tls.as_ref();
-    let public = status.public_tls.as_ref();
-    let expiry = |days: f64| {
-        if days < 0.0 { "has expired".to_owned() } else { format!("expires in {days:.1} days") }
-    };
-    if let Some(days) = tls.map(|tls| tls.days_left).filter(|days| *days < WARN_DAYS) {
-        out.add(
-            format!("the certificate of node {node}, or its issuer, {}", expiry(days)),
-            "`tls renew DIR`, and copy the new files to the nodes; for an issuer, see \
-             docs/operating.md#replace-the-authority",
-        );
-    }
-    if let Some(days) = public.map(|tls| tls.days_left).filter(|days| *days < PUBLIC_WARN_DAYS) {
-        out.add(
-            format!("the public certificate of node {node} {}", expiry(days)),
-            "renew it, and put the new files into `public_tls_dir`",
-        );
-    }
-    let reload_error = tls.and_then(|tls| tls.reload_error.as_ref());
-    if let Some(error) = reload_error.or_else(|| public?.reload_error.as_ref()) {
-        out.add(format!("node {node}: {error}"), "correct the file, then run `doctor`");
-    }
-    if tls.is_some_and(|tls| tls.mode == "optional") {
-        out.add(
-            format!("node {node} still accepts plain TCP"),
-            "once all nodes have TLS: `serve --tls-mode required`",
-        );
-    }
-}
-
-fn check_services(status: &NodeStatus, out: &mut Findings) {
-    for service in &status.participants {
-        let name = &service.name;
-        if let Some(error) = &service.error {
-            out.add(
-                format!("service {name:?} is down for node {}: {error}", status.node),
-                "start it, or correct what the error names; the node keeps trying",
-            );
-        } else if service.in_doubt != Some(0) {
-            out.add(
-                format!("service {name:?} is down or has branches in doubt"),
-                "start it, and run `tx list`",
-            );
-        } else if let Some(warning) = &service.warning {
-            out.add(format!("service {name:?} reports: {warning}"), "correct its setup");
         }
     }
 }

@@ -1,10 +1,12 @@
 //! What is wrong with a cluster, and how to mend it: for `doctor` and for the console.
 
 mod backups;
+mod certificates;
 pub(crate) mod cluster;
 mod quarantine;
 mod regions;
 mod runs;
+mod services;
 mod settings;
 mod sinks;
 mod storms;

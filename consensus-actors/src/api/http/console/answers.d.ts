@@ -1,4 +1,4 @@
-// The parts of the node's answers that the console reads. `answers.rs` defines them.
+// The parts of the node's answers that the console reads. `answers/` defines them.
 
 export type Role = "read" | "write" | "operate";
 
