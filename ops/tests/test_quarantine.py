@@ -156,7 +156,7 @@ class Quarantine(Case):
         self.assertLessEqual(len(supervisor.codes), 5)
 
     def test_a_call_to_an_eventual_group_ends_one_node(self):
-        first, second, third = self.start_with_cycle({"AUDITS": "1"}, call_time_max="3s")
+        first, second, third = self.start_with_cycle({"AUDITS": "1"}, call_time_max="6s")
         path, headers = "/v1/groups/tallies/keys/acme/commands/count", {"Consensus-Deadline": "20s"}
         with self.assertRaises(OSError):
             third.request(path, {"how": "approve"}, headers=headers)
@@ -165,7 +165,10 @@ class Quarantine(Case):
         with ThreadPoolExecutor() as pool:
             endless = pool.submit(first.request, path, {"how": "escalate"}, headers=headers)
             eventually(lambda: first.request("/readyz")[0] == 503)
-            self.assertEqual(second.request(path, {"how": "escalate"}, headers=headers)[1]["code"], "CX143")
+            repeat = pool.submit(second.request, path, {"how": "escalate"}, headers=headers)
+            # A later write to the key waits behind the repeat.
+            eventually(lambda: second.request(path, {"how": "well"}, headers={"Consensus-Deadline": "500ms"})[0] != 200)
+            self.assertEqual(repeat.result()[1]["code"], "CX143")
             self.assertIsInstance(endless.exception(), OSError)
         first.process.communicate()
         self.assertEqual(first.process.returncode, 70)

@@ -70,3 +70,23 @@ impl Onlooker {
         turn.work.filter(|_| self.blocked_for >= turn.time_limit.saturating_add(blocking_max))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: only a single poll that outlasts both limits is blamed.
+    // Method: the code looks at its own pulse, as another thread would during its poll.
+    #[tokio::test]
+    async fn onlooker_blames_a_long_poll() {
+        let (pulse, mut onlooker) = (Pulse::default(), Onlooker::default());
+        let mut look = || onlooker.look(&pulse, LOOK_EVERY);
+        let code = async {
+            assert_eq!([look(), look(), look()], [None; 3]);
+            tokio::task::yield_now().await;
+            assert_eq!([look(), look(), look(), look()], [None, None, None, Some(7)]);
+        };
+        pulse.show(7, pulse.allow(2 * LOOK_EVERY, code)).await;
+        assert_eq!([look(), look(), look()], [None; 3]);
+    }
+}

@@ -68,18 +68,32 @@ pub(crate) fn strike_count(node: u64) -> usize {
 
 /// Harms the running node, if there is a trap for it in the call with this id.
 pub(crate) fn strike(id: u64) {
-    let Some(trap) = TRAPS.with_borrow(|traps| traps.get(&id).copied()) else { return };
-    let Some(node) = current_node().filter(|machine| !is_client(*machine)) else { return };
-    if trap.only_on.is_some_and(|victim| victim != node) || is_turn_struck() {
-        return;
+    if !is_turn_struck() && spring_trap(id).is_some() {
+        assert!(TURN.get().is_some(), "a node runs call {id} outside of a replica's turn");
+        TURN.set(Some(Turn::Struck));
     }
-    assert!(TURN.get().is_some(), "node {node} runs call {id} outside of a replica's turn");
+}
+
+/// Does the same for a sink or a step. It can only end a node, since all nodes share one thread.
+pub(crate) async fn strike_task(id: u64) {
+    if let Some(harm) = spring_trap(id) {
+        assert_eq!(harm, Harm::EndsNode);
+        pending::<()>().await;
+    }
+}
+
+fn spring_trap(id: u64) -> Option<Harm> {
+    let trap = TRAPS.with_borrow(|traps| traps.get(&id).copied())?;
+    let node = current_node().filter(|machine| !is_client(*machine))?;
+    if trap.only_on.is_some_and(|victim| victim != node) {
+        return None;
+    }
     tracing::info!(target: "fault", "call {id} strikes: {:?}", trap.harm);
     VICTIMS.with_borrow_mut(|victims| victims.push(node));
-    TURN.set(Some(Turn::Struck));
     if trap.harm == Harm::EndsNode {
         end_current_process();
     }
+    Some(trap.harm)
 }
 
 /// Runs the turn of a replica.

@@ -28,6 +28,7 @@ pub(in super::super) enum Way {
     Transaction,
     Timer,
     Message,
+    Sink,
 }
 
 /// A call that lets a mine note an id, which is also the call's idempotency key.
@@ -75,6 +76,10 @@ impl Note {
                 let courier = fields.courier.expect("the plan has messages");
                 courier.send_note(key.to_owned(), id).key(once).deadline(deadline).await
             }
+            Way::Sink => {
+                let courier = fields.courier.expect("the plan has messages");
+                courier.hire_digger(key.to_owned(), id).key(once).deadline(deadline).await
+            }
             Way::Transaction => {
                 let partner = fields.meadows.at(PARTNER);
                 let calls =
@@ -85,7 +90,7 @@ impl Note {
     }
 
     /// Returns how often the note has taken effect, in each state that it changes.
-    pub(super) async fn effect_counts(self, host: &Host) -> Vec<usize> {
+    pub(in super::super) async fn effect_counts(self, host: &Host) -> Vec<usize> {
         let Fields { mines, meadows, .. } = host.fields();
         let mut states = vec![mines.at(self.key)];
         states.extend((self.way == Way::Transaction).then(|| meadows.at(PARTNER)));

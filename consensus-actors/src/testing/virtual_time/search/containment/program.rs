@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use consensus_actors::{Family, Result, Storage, effects::Target, prelude::*};
+use consensus_actors::{
+    Family, Result, Storage,
+    effects::{Sink, Target},
+    prelude::*,
+};
 
 use super::super::{plan::Plan, program::Release};
 use crate::{
     config::{protocols::Protocol, sharding::Sharding},
-    testing::virtual_time::bad_calls::strike,
+    testing::virtual_time::bad_calls::{strike, strike_task},
 };
 
 /// The family that gets the bad calls.
@@ -15,6 +19,9 @@ pub(in super::super) const MINES: &str = "mines";
 
 /// An innocent family of the same type.
 const MEADOWS: &str = "meadows";
+
+/// Takes the key of a mine and an id, and lets that mine note the id.
+const DIGGER: Sink<(String, u64)> = Sink::named("digger");
 
 /// Lists the ids of the commands that have changed it.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -66,6 +73,12 @@ impl Courier {
         self.sent += 1;
         cx.send(Target::<Field>::named(MINES).at(key), field::Note { id });
     }
+
+    #[command]
+    fn hire_digger(&mut self, key: String, id: u64, cx: &mut Cx<Self>) {
+        self.sent += 1;
+        cx.send(DIGGER, (key, id));
+    }
 }
 
 #[derive(Clone)]
@@ -84,6 +97,14 @@ impl Fields {
         // Only scenarios send messages, and PBFT has none.
         let has_courier = plan.is_lean && release.protocol != Protocol::Pbft;
         let courier = if has_courier { Some(node.host::<Courier>("courier").await?) } else { None };
+        if has_courier {
+            let mines = mines.clone();
+            node.sink(DIGGER, async move |message| {
+                let (key, id) = message.value;
+                strike_task(id).await;
+                mines.at(key).note_safely(id).key(id.to_string()).await
+            })?;
+        }
         Ok(Self { mines, meadows, courier })
     }
 }

@@ -211,6 +211,37 @@ fn deadly_trial_timer_and_message_fail() {
     }
 }
 
+// Goal: a deadly sink stops ending nodes, and its message waits for the mended program.
+// Method: only the leader runs a sink. So the deaths stop once a node leads that refuses it.
+#[test]
+fn deadly_sink_stops_ending_nodes() {
+    supervised(plan(Protocol::Raft), async |service| {
+        let note = Note { way: Way::Sink, ..BAD };
+        harm_all(note, Harm::EndsNode);
+        assert_eq!(note.settle(service, 0).await, Fate::Applied);
+        within(patience(service), "the last death", async || {
+            let before = strike_counts(service);
+            sleep(10 * service.election_timeout()).await;
+            let is_calm = before.contains(&DEATHS) && strike_counts(service) == before;
+            is_calm.then_some(()).ok_or_else(|| format!("the deaths were {before:?}"))
+        })
+        .await;
+        assert!(strike_counts(service).iter().all(|count| *count <= DEATHS));
+        assert_eq!(note.effect_counts(&service.running(1)).await, [0]);
+        check_innocent_serves(service, 1).await;
+
+        for node in service.nodes() {
+            mend(service, node).await;
+            service.await_host(node).await;
+        }
+        within(patience(service), "the delivery", async || {
+            let counts = note.effect_counts(&service.running(1)).await;
+            (counts == [1]).then_some(()).ok_or_else(|| format!("the effects are {counts:?}"))
+        })
+        .await;
+    });
+}
+
 // Goal: an endless call ends each node once, one after the other, and then fails. Until then, the
 // nodes are ready and serve the other groups.
 #[test]
