@@ -27,6 +27,9 @@ const CLOSE_PAUSE: Duration = Duration::from_millis(2);
 /// How long the last snapshots may take. `shutdown_grace` would be too short for a large state.
 const SAVE_TIME_MAX: Duration = Duration::from_secs(600);
 
+/// How many election timeouts a group gets to commit the entry with which a last snapshot begins.
+const ORDER_TIMEOUTS: u32 = 10;
+
 /// How long the journal may take to show that its disk works, once the grace is over.
 const DISK_CHECK: Duration = Duration::from_secs(1);
 
@@ -114,19 +117,22 @@ async fn save_state(shared: Arc<Shared>, group: Arc<Group>) -> bool {
     tokio::select! {
         biased;
         saved = group.take_snapshot() => saved.is_ok(),
-        () = lose_quorum_before_snapshot(&shared, &group), if needs_quorum => false,
+        () = miss_order_of_snapshot(&shared, &group), if needs_quorum => false,
     }
 }
 
-/// Returns once a requested snapshot has not begun, and too few voters are left to begin it.
-async fn lose_quorum_before_snapshot(shared: &Shared, group: &Group) {
+/// Returns once a requested snapshot has not begun, and is not going to: too few voters are left, or
+/// they commit nothing, as with full disks.
+async fn miss_order_of_snapshot(shared: &Shared, group: &Group) {
+    let election_timeout = shared.settings.current().get(&ELECTION_TIMEOUT);
+    let ordered_by = Instant::now() + ORDER_TIMEOUTS * election_timeout;
     loop {
         sleep(RETRY_PAUSE).await;
         let status = group.status();
         let voters = status.membership.voters();
         let quorum = group.log.status.commit_quorum(voters);
         let up_count = voters.voters().filter(|voter| shared.identity.is_up(*voter)).count();
-        if up_count < quorum
+        if (up_count < quorum || Instant::now() >= ordered_by)
             && group.ask_replica(|host| host.awaits_snapshot_order()).await != Some(false)
         {
             return;
