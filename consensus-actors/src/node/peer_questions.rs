@@ -159,7 +159,8 @@ pub(super) async fn ask_each<A: DeserializeOwned>(
     runtime::join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-/// Asks a question whose answer may take long. The wait also ends as soon as the peer is down.
+/// Asks a question whose answer may take long. The wait also ends as soon as the peer is down, or
+/// a connection is replaced, which may lose the question or its answer.
 pub(super) async fn ask_while_up<A: DeserializeOwned>(
     node: &Shared,
     peer: NodeId,
@@ -167,8 +168,10 @@ pub(super) async fn ask_while_up<A: DeserializeOwned>(
     limit: Duration,
 ) -> Option<A> {
     const CHECK_EVERY: Duration = Duration::from_millis(50);
+    let detector = &node.identity.failure_detector;
+    let renewals = detector.renewals(peer);
     let lost = async {
-        while node.identity.is_up(peer) {
+        while node.identity.is_up(peer) && detector.renewals(peer) == renewals {
             sleep(CHECK_EVERY).await;
         }
     };

@@ -49,6 +49,8 @@ struct Contact {
     /// When the last frame came from the peer. `None` if the connection that it came by has ended.
     last_frame: Option<Instant>,
     intervals: PhiAccrual,
+    /// How often a connection in either direction was replaced.
+    renewals: u64,
     /// The presence that was last reported to the groups.
     is_present: bool,
 }
@@ -97,6 +99,7 @@ impl FailureDetector {
                 self.0.dispatch.set_presence(peer, true);
             }
             contact.has_link = true;
+            contact.renewals += 1;
             contact.relay = relay;
         });
     }
@@ -161,7 +164,16 @@ impl FailureDetector {
     pub(super) fn record_disconnect(&self, peer: NodeId) {
         // The intervals of an earlier process say nothing about the next one (PHI-P06).
         let intervals = PhiAccrual::new(self.keep_alive_interval());
-        self.update(peer, |contact| (contact.last_frame, contact.intervals) = (None, intervals));
+        self.update(peer, |contact| {
+            contact.last_frame = None;
+            contact.intervals = intervals;
+            contact.renewals += 1;
+        });
+    }
+
+    /// Returns a number that changes whenever what was under way to or from a peer may be lost.
+    pub(crate) fn renewals(&self, peer: NodeId) -> u64 {
+        lock(&self.0.contacts).get(&peer).map_or(0, |contact| contact.renewals)
     }
 
     /// Tells whether there is a connection to a peer, and a frame came from it lately.
@@ -198,6 +210,7 @@ impl FailureDetector {
             is_relayed_here: false,
             last_frame: None,
             intervals: PhiAccrual::new(self.keep_alive_interval()),
+            renewals: 0,
             is_present: true,
         };
         let contact = contacts.entry(peer).or_insert_with(new);
