@@ -639,6 +639,12 @@ impl<C, R> Server<C, R> {
             && let Some(output) = self.backlog.pop()
         {
             match output {
+                // A peer may wait for the export of the last checkpoint, and the stop for that peer.
+                Output::TakeSnapshot(_)
+                    if self.replica.stopped().is_some() && self.replica.is_on_disk() =>
+                {
+                    out.push(Effect::SkipSnapshot)
+                }
                 Output::Apply(_) | Output::TakeSnapshot(_)
                     if !self.follows_log() || self.is_waiting_for_disk =>
                 {

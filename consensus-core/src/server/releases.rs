@@ -99,7 +99,8 @@ impl MemberReleases {
         if !self.known.has_wait_ended() && !self.waits_only_for_leader(now) {
             return None;
         }
-        let Duty::Raise(GroupCommand::Raise { mut to, fields }) = self.duty(now, replica)? else {
+        let Duty::Raise(GroupCommand::Raise { mut to, fields }) = self.duty(now, replica, None)?
+        else {
             return None;
         };
         let present = replica.versions();
@@ -181,7 +182,15 @@ impl MemberReleases {
     }
 
     /// Returns what the leader must do. If there is something, it is reviewed again later.
-    pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
+    ///
+    /// A leader that can fail the call at which it is `held` hands over only to a member that has run
+    /// it. Any other would hold too, and a transfer keeps the call from being failed.
+    pub(super) fn duty(
+        &mut self,
+        now: Now<'_>,
+        replica: &AnyReplica,
+        held: Option<Index>,
+    ) -> Option<Duty> {
         let is_present = |peer| now.node.is_present(peer);
         self.known.check_absence(is_present);
         if replica.is_saveable() {
@@ -190,7 +199,9 @@ impl MemberReleases {
             self.watch_absence(now);
             self.review_later(now.time);
         }
-        let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_present);
+        let passed_by = |peer| self.known.of(peer).and_then(|release| release.passed);
+        let is_fit = |peer| is_present(peer) && passed_by(peer) >= held;
+        let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_fit);
         // A member with another key lifetime may go down, which no input reports.
         if duty.is_some() || replica.key_lifetime() != self.key_lifetime {
             self.review_at = Some(now.time + RETRY);
@@ -284,7 +295,8 @@ impl<C, R> Server<C, R> {
                 self.call_group(now.time, &raise);
             }
         } else {
-            match self.releases.duty(now, &self.replica) {
+            let held = self.failable_place().map(|place| place.index);
+            match self.releases.duty(now, &self.replica, held) {
                 Some(Duty::HandOver(to)) => self.transfer(Some(to)),
                 Some(Duty::Raise(raise)) if self.may_propose_raise() => {
                     self.call_group(now.time, &raise)

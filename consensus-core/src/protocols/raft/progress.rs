@@ -266,7 +266,9 @@ impl Progress {
     /// Notes that the follower cannot be reached. Requests in flight are lost, and no more are sent
     /// until the follower answers a heartbeat.
     pub(super) fn on_silent(&mut self) {
-        self.on_conflict(self.matched);
+        // A probe stays where it is. A new leader knows of no match, and would send a snapshot.
+        let is_probing = matches!(self.mode, ReplicationMode::Probe { .. });
+        self.on_conflict(if is_probing { self.next.previous() } else { self.matched });
         self.mode = ReplicationMode::Probe { sent: true };
     }
 
@@ -360,6 +362,14 @@ mod tests {
         assert!(!is_limited(10, 40_000, true));
         assert!(is_limited(11, 40_000, true));
         assert!(is_limited(10, 200_000, true));
+    }
+
+    // Goal: a follower that falls silent before its first answer is not taken for empty.
+    #[test]
+    fn silence_does_not_move_a_probe() {
+        let mut progress = Progress::new(Index(100));
+        progress.on_silent();
+        assert_eq!(progress.next(), Index(101));
     }
 
     // Goal: a follower that seemed lost gets short Appends, and long ones once it answers quickly.

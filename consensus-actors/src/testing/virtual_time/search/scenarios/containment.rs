@@ -310,6 +310,29 @@ fn group_waits_for_an_absent_member() {
     }
 }
 
+// Goal: replicas on disk that hold still send their state to a member that is behind their logs.
+// Without that member's promise, the call cannot fail.
+#[test]
+fn holders_on_disk_let_a_member_catch_up() {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab] {
+        supervised(Plan { storage_memory: Some(2_000), ..plan(protocol) }, async |service| {
+            service.machines.crash(3, false);
+            assert_eq!(Note::command("ash", 2).settle(service, 0).await, Fate::Applied);
+            sleep(service.election_timeout()).await;
+            for host in service.hosts() {
+                let group = groups(&host, MINES).remove(0);
+                let saving = async move { group.take_snapshot().await };
+                call_on(&host, saving).await.expect("a checkpoint is taken");
+            }
+            harm_all(BAD, Harm::EndsNode);
+            let caller = start_caller(service, BAD);
+            check_group_waits(service, &[1, 2]).await;
+            service.restart(3);
+            expect_fate(service, BAD, caller, Fate::Quarantined).await;
+        });
+    }
+}
+
 // Goal: a call that was acknowledged, and is deadly only in a replay, is not failed by the group.
 // The operator can force that.
 #[test]
