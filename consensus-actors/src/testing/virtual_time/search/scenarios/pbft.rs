@@ -108,6 +108,24 @@ fn shutdown_without_a_quorum_is_quick() {
     }
 }
 
+// Goal: nor does it wait if all voters run, but cannot store that order.
+#[test]
+fn shutdown_beside_stalled_disks_is_quick() {
+    for (protocol, nodes) in [(Protocol::Pbft, 4), (Protocol::EPaxos, 3)] {
+        run(Plan { protocol, ..Plan::lean(nodes) }, async move |service, _| {
+            add_name(&service.running(1), 1).await;
+            for node in service.others(1) {
+                service.machines.disk(node).set_sync_delay(Duration::from_secs(3_600));
+            }
+            let began = tokio::time::Instant::now();
+            service.reconfigure(1, |_| {}).await;
+            let took = began.elapsed();
+            let limit = 15 * service.election_timeout();
+            assert!(took < limit, "{protocol:?}: the shutdown takes {took:?}");
+        });
+    }
+}
+
 /// Writes the keys of a client into a folder, and gives its public key to all nodes. Returns the
 /// file with its secret key.
 async fn add_client(service: &Service, folder: &Path) -> PathBuf {
