@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use self::{
     callers::{Fate, Note, Way, check_innocent_serves},
     program::MINES,
-    runbook::{Supervisor, check_recovered, clear_quarantine, held_groups},
+    runbook::{Supervisor, check_recovered, clear_quarantine, hangs, held_groups},
 };
 use super::{
     callers::Callers,
@@ -134,7 +134,7 @@ async fn play_round(
     }
     let mut help = Help::None;
     within(patience(service), "the way past a bad call", async || {
-        if let Some(given) = help_if_needed(service, trap).await {
+        if let Some(given) = help_if_needed(service, trap, help).await {
             help = given;
         }
         check_recovered(service).await?;
@@ -181,12 +181,16 @@ async fn cause_mishaps(service: &Rc<Service>, key: &'static str, random: &mut Ra
 }
 
 /// Follows the runbook, if a group waits for a person.
-async fn help_if_needed(service: &Rc<Service>, trap: Trap) -> Option<Help> {
+async fn help_if_needed(service: &Rc<Service>, trap: Trap, earlier: Help) -> Option<Help> {
     let only_holds = matches!(service.plan.protocol, Protocol::Pbft | Protocol::EPaxos);
     let harms_all = trap.only_on.is_none();
     let needs_mending =
         |group: &Group| only_holds || (harms_all && !group.log.status.versions().has_quarantine());
-    let is_stuck = |host: &Host| held_groups(host).iter().any(|group| needs_mending(group));
+    // Under EPaxos, a restart may move the call to an entry that the replica has finished before.
+    let mends_hangs = service.plan.protocol == Protocol::EPaxos && earlier == Help::MendedProgram;
+    let is_stuck = |host: &Host| {
+        held_groups(host).iter().any(|group| needs_mending(group)) || (mends_hangs && hangs(host))
+    };
     if let Some(host) = service.hosts().into_iter().find(is_stuck) {
         runbook::mend(service, host.id).await;
         return Some(Help::MendedProgram);

@@ -1,6 +1,9 @@
 //! What a supervisor and an operator do about calls that end their nodes.
 
-use std::{rc::Rc, sync::Arc};
+use std::{
+    rc::Rc,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use consensus_core::{Index, client::Ask, codec::Encode, replica::GroupCommand};
 use tokio::{task::JoinHandle, time::sleep};
@@ -58,6 +61,10 @@ pub(in super::super) fn held_groups(host: &Host) -> Vec<Arc<Group>> {
     let mut mines = groups(host, MINES);
     mines.retain(|group| group.log.status.release().holds.contains_key(&node_id(host.id)));
     mines
+}
+
+pub(in super::super) fn hangs(host: &Host) -> bool {
+    groups(host, MINES).iter().any(|group| group.log.status.hangs_in_call.load(Relaxed))
 }
 
 /// Returns the entry at which a group waits for `skip-entry`: all members hold there, but one may

@@ -1,6 +1,6 @@
 //! Calls that end or block the nodes that run them, under a supervisor that restarts those nodes.
 
-use std::{rc::Rc, sync::atomic::Ordering::Relaxed};
+use std::rc::Rc;
 
 use tokio::{task::JoinHandle, time::sleep};
 
@@ -23,7 +23,7 @@ use crate::{
                 patience,
                 program::{FieldClient, MINES},
                 runbook::{
-                    Supervisor, check_recovered, clear_quarantine, held_groups, mend,
+                    Supervisor, check_recovered, clear_quarantine, hangs, held_groups, mend,
                     skip_entry_if_needed,
                 },
                 warm_up,
@@ -93,10 +93,6 @@ async fn await_all(service: &Service, nodes: &[u64], what: &str, test: impl Fn(&
         nodes.iter().find(fails).map_or(Ok(()), |node| Err(format!("node {node} is missing")))
     })
     .await;
-}
-
-fn hangs(host: &Host) -> bool {
-    groups(host, MINES).iter().any(|group| group.log.status.hangs_in_call.load(Relaxed))
 }
 
 /// Checks that only the mines are out of service, on these nodes and in their answers to probes.
