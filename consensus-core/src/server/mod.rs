@@ -73,7 +73,7 @@ use crate::{
         Response, Terms,
     },
     contract::{
-        error::SubmitError,
+        error::{SubmitError, TransferError},
         log::{Decided, Index},
         membership::voters::NodeId,
         process::{Submission, Ticket},
@@ -833,7 +833,12 @@ impl<C, R> Server<C, R> {
             Some(Requester::Claim) => {
                 self.on_claim_refused(now, refusal.unwrap_or(&SubmitError::LeadershipLost), out)
             }
-            Some(Requester::Transfer) | None => {}
+            Some(Requester::Transfer) => {
+                if let Some(SubmitError::Transfer(TransferError::Aborted { to })) = refusal {
+                    self.releases.on_failed_transfer(*to);
+                }
+            }
+            None => {}
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The releases that the members run: which calls they allow, and when the leader acts on them.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{Config, Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
@@ -29,6 +29,8 @@ pub(super) struct MemberReleases {
     down_members: Vec<NodeId>,
     /// How many snapshots in a row it has skipped while exactly those members were down.
     skipped_snapshots: u32,
+    /// The members that have not taken over from this stopped replica, as when they lag behind.
+    failed_successors: BTreeSet<NodeId>,
 }
 
 impl MemberReleases {
@@ -49,6 +51,7 @@ impl MemberReleases {
             reported: Versions::FIRST,
             down_members: Vec::new(),
             skipped_snapshots: 0,
+            failed_successors: BTreeSet::new(),
         }
     }
 
@@ -200,13 +203,27 @@ impl MemberReleases {
             self.review_later(now.time);
         }
         let passed_by = |peer| self.known.of(peer).and_then(|release| release.passed);
-        let is_fit = |peer| is_present(peer) && passed_by(peer) >= held;
+        let has_failed =
+            |peer| self.known.own().is_stopped() && self.failed_successors.contains(&peer);
+        let is_fit = |peer| is_present(peer) && passed_by(peer) >= held && !has_failed(peer);
         let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_fit);
+        if duty.is_none() && !self.failed_successors.is_empty() {
+            // All have had their turn. They get another one after a pause.
+            self.failed_successors.clear();
+            self.review_later(now.time);
+        }
         // A member with another key lifetime may go down, which no input reports.
         if duty.is_some() || replica.key_lifetime() != self.key_lifetime {
             self.review_at = Some(now.time + RETRY);
         }
         duty
+    }
+
+    pub(super) fn on_failed_transfer(&mut self, to: NodeId) {
+        if self.known.own().is_stopped() {
+            self.failed_successors.insert(to);
+            self.review_soon();
+        }
     }
 
     /// Checks that all members know a user's command, so that its caller learns why it is refused.

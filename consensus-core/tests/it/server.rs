@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, Members, Membership, NodeId, ReadLevel, SubmitError, Time, WallTime,
-    client::{Attempt, Attempted, Failure, Request},
+    Decided, GroupId, Index, Members, Membership, NodeId, ReadLevel, SubmitError, Ticket, Time,
+    TransferError, WallTime,
+    client::{Admin, Attempt, Attempted, Failure, Request},
     codec::{Decode, Encode},
     divergence::{Report, StateDigest},
     internal::{Build, Builds, Entropy, Inspection, RepairStep, Replayed},
@@ -78,6 +79,8 @@ struct Leader {
     digested_at: Vec<Index>,
     /// The release that the server has last sent to all its peers.
     sent_release: Option<Release>,
+    /// The requests to transfer the leadership.
+    transfers: Vec<(Ticket, Option<NodeId>)>,
 }
 
 /// Returns an entry that puts `value`, which is also its idempotency key.
@@ -110,6 +113,7 @@ impl Leader {
             is_behind: false,
             digested_at: Vec::new(),
             sent_release: None,
+            transfers: Vec::new(),
         };
         let raise = kv::entry("raise", NOON, kv::raise(Versions::known(1)));
         leader.step(apply(1, vec![Some(raise), Some(put("a"))]));
@@ -147,6 +151,9 @@ impl Leader {
                     }))
                 }
                 Effect::Protocol(ProtocolInput::Behind(is_behind)) => self.is_behind = is_behind,
+                Effect::Protocol(ProtocolInput::Admin(ticket, Admin::Transfer { to })) => {
+                    self.transfers.push((ticket, to));
+                }
                 Effect::ComputeDigest => self.digested_at.push(self.server.replica().applied()),
                 Effect::SendRelease(None) => {
                     self.sent_release = Some(self.server.releases().own().clone());
@@ -199,6 +206,23 @@ fn calls_wait_for_a_lent_state() {
     assert_eq!((leader.get(), leader.put("b")), (vec![], vec![]));
     assert_eq!(leader.step(Input::Returned(lent)), [value("a"), value("a")].concat());
     assert_eq!(leader.get(), value("b"));
+}
+
+// Goal: a leader that has stopped does not insist on a successor that cannot take over.
+#[test]
+fn stopped_leader_tries_another_successor() {
+    let mut leader = Leader::new();
+    leader.view = View::with_present(&[2, 3]);
+    leader.begin_restore();
+    leader.step(Input::Restored(Err("it cannot be read".to_owned())));
+    leader.step(Input::Tick);
+    let (ticket, first) = leader.transfers.pop().unwrap();
+    assert_eq!(first, Some(id(2)));
+
+    let error = TransferError::Aborted { to: id(2) }.into();
+    leader.step(Input::Protocol(vec![ProtocolOutput::Answer { ticket, error }]));
+    leader.step(Input::Tick);
+    assert_eq!(leader.transfers.pop().map(|(_, to)| to), Some(Some(id(3))));
 }
 
 // Goal: the pause of a backup holds back commands, but no queries.
