@@ -137,8 +137,10 @@ async fn play_round(
         if let Some(given) = help_if_needed(service, trap, help).await {
             help = given;
         }
+        // A recovery counts only after the answers. Before them, the call may be yet to strike.
+        let are_answered = callers.is_finished();
         check_recovered(service).await?;
-        callers.is_finished().then_some(()).ok_or_else(|| "a caller has no answer".to_owned())
+        are_answered.then_some(()).ok_or_else(|| "a caller has no answer".to_owned())
     })
     .await;
 
