@@ -206,7 +206,13 @@ pub(super) async fn check(service: &Service, random: &mut Random) {
     let mut ended = Vec::new();
     for order in orders.into_values() {
         let what = format!("tour {}", order.tour.id);
-        let finished = async || finish(service, &order.tour, random).await;
+        let finished = async || {
+            let ended = finish(service, &order.tour, random).await;
+            if ended.is_err() {
+                retry_often_resumed(service).await;
+            }
+            ended
+        };
         let is_completed = within(TRIP_TIME_MAX, &what, finished).await;
         assert!(!(is_completed && order.is_cancelled), "{what} completes after its cancellation");
         let effects = service.agency.effects_of_tour(order.tour.id);
@@ -225,6 +231,20 @@ pub(super) async fn check(service: &Service, random: &mut Random) {
     };
     let finished = async || finish(service, &needs_all_guides, random).await;
     within(RECOVERY, "the release of all keys", finished).await;
+}
+
+/// Does what the operator is told to do about a saga that has waited through many changes of the
+/// leader. It is stuck then, and keeps its keys.
+async fn retry_often_resumed(service: &Service) {
+    let Some(host) = service.hosts().pop() else { return };
+    let sagas = host.sagas();
+    for listed in sagas.stuck(None).await.unwrap_or_default() {
+        if let Some(Saga::Stuck { cause, .. }) = &listed.standing
+            && cause.contains("many executors resumed it")
+        {
+            sagas.retry(listed.id, "faults have ended").await.ok();
+        }
+    }
 }
 
 /// Orders a tour again, and waits for its end. Returns whether it has completed.

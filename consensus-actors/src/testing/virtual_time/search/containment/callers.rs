@@ -6,7 +6,7 @@ use consensus_core::Outcome;
 
 use super::{
     super::{
-        rest::{served, within},
+        rest::{eventually, within},
         service::{Host, Service},
     },
     patience,
@@ -90,23 +90,29 @@ impl Note {
     }
 
     /// Returns how often the note has taken effect, in each state that it changes.
-    pub(in super::super) async fn effect_counts(self, host: &Host) -> Vec<usize> {
-        let Fields { mines, meadows, .. } = host.fields();
-        let mut states = vec![mines.at(self.key)];
-        states.extend((self.way == Way::Transaction).then(|| meadows.at(PARTNER)));
-        let mut counts = Vec::new();
-        for state in states {
-            let notes = served("the notes", async || call_on(host, state.notes()).await).await;
-            counts.push(notes.iter().filter(|id| **id == self.id).count());
-        }
-        counts
+    pub(in super::super) async fn effect_counts(self, service: &Service, node: u64) -> Vec<usize> {
+        // A bad call may still end the node, as when a region moves there.
+        eventually("the notes", async || {
+            let host = service.host(node).ok_or("the node is down")?;
+            let Fields { mines, meadows, .. } = host.fields();
+            let mut states = vec![mines.at(self.key)];
+            states.extend((self.way == Way::Transaction).then(|| meadows.at(PARTNER)));
+            let mut counts = Vec::new();
+            for state in states {
+                let notes =
+                    call_on(&host, state.notes()).await.map_err(|error| error.to_string())?;
+                counts.push(notes.iter().filter(|id| **id == self.id).count());
+            }
+            Ok(counts)
+        })
+        .await
     }
 
     /// Checks on each node that the note has taken effect once, or never if it was quarantined.
     pub(in super::super) async fn check(self, service: &Service, fate: Fate) {
         let expected = usize::from(fate == Fate::Applied);
         for host in service.hosts() {
-            for count in self.effect_counts(&host).await {
+            for count in self.effect_counts(service, host.id).await {
                 assert_eq!(count, expected, "the effects of {self:?} on node {}", host.id);
             }
         }

@@ -31,7 +31,7 @@ use crate::{
     group::{faulty::SIMULATED_LIAR, hosted::Group},
     node::{Shared, regions::splitting::split_region},
     testing::virtual_time::{
-        bad_calls::{Harm, Trap, set_trap},
+        bad_calls::{Harm, Trap, set_trap, strike_count},
         faults::{Cluster, end_all_faults, start_if_stopped},
         platform::spawn,
         random::Random,
@@ -189,9 +189,12 @@ async fn help_if_needed(service: &Rc<Service>, trap: Trap, earlier: Help) -> Opt
     let needs_mending =
         |group: &Group| only_holds || (harms_all && !group.log.status.versions().has_quarantine());
     // Under EPaxos, a restart may move the call to an entry that the replica has finished before.
-    let mends_hangs = service.plan.protocol == Protocol::EPaxos && earlier == Help::MendedProgram;
+    let hangs_again = |host: &Host| {
+        let is_known = earlier == Help::MendedProgram || strike_count(host.id) > 1;
+        service.plan.protocol == Protocol::EPaxos && is_known && hangs(host)
+    };
     let is_stuck = |host: &Host| {
-        held_groups(host).iter().any(|group| needs_mending(group)) || (mends_hangs && hangs(host))
+        held_groups(host).iter().any(|group| needs_mending(group)) || hangs_again(host)
     };
     if let Some(host) = service.hosts().into_iter().find(is_stuck) {
         runbook::mend(service, host.id).await;
@@ -214,7 +217,7 @@ impl Told {
         let mut repeats = Vec::new();
         for (note, fate) in self.0 {
             if may_lack_calls && fate == Fate::Applied {
-                let counts = note.effect_counts(&host).await;
+                let counts = note.effect_counts(service, host.id).await;
                 assert!(counts.iter().all(|count| *count <= 1), "{note:?} is applied twice");
             } else {
                 note.check(service, fate).await;

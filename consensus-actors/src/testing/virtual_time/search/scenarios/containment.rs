@@ -223,7 +223,7 @@ fn deadly_sink_stops_ending_nodes() {
         })
         .await;
         assert!(strike_counts(service).iter().all(|count| *count <= DEATHS));
-        assert_eq!(note.effect_counts(&service.running(1)).await, [0]);
+        assert_eq!(note.effect_counts(service, 1).await, [0]);
         check_innocent_serves(service, 1).await;
 
         for node in service.nodes() {
@@ -231,7 +231,7 @@ fn deadly_sink_stops_ending_nodes() {
             service.await_host(node).await;
         }
         within(patience(service), "the delivery", async || {
-            let counts = note.effect_counts(&service.running(1)).await;
+            let counts = note.effect_counts(service, 1).await;
             (counts == [1]).then_some(()).ok_or_else(|| format!("the effects are {counts:?}"))
         })
         .await;
