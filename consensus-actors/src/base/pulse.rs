@@ -79,7 +79,8 @@ mod tests {
     // Method: the code looks at its own pulse, as another thread would during its poll.
     #[tokio::test]
     async fn onlooker_blames_a_long_poll() {
-        let (pulse, mut onlooker) = (Pulse::default(), Onlooker::default());
+        let pulse = Pulse::default();
+        let mut onlooker = Onlooker::default();
         let mut look = || onlooker.look(&pulse, LOOK_EVERY);
         let code = async {
             assert_eq!([look(), look(), look()], [None; 3]);

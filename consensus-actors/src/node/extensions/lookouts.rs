@@ -15,7 +15,8 @@ pub(crate) fn post_lookout(node: &Shared, what: String, group: Option<&str>) -> 
         None => settings.get(&CALL_TIME_MAX),
     };
     drop(settings);
-    let (id, peer_table) = (node.id, node.identity.peer_table.clone());
+    let id = node.id;
+    let peer_table = node.identity.peer_table.clone();
     // Members come and go while the node runs.
     let blocking_max = move || {
         let rank = peer_table.peer_ids().iter().filter(|peer| **peer < id).count();
