@@ -404,9 +404,18 @@ fn change_group(
         && !group.protocol.is_leaderless()
         && status.leader.is_some()
         && status.leader == change_request.outgoing_member();
+    let is_final = change_request.removed_member().is_some()
+        && change.is_done(&status.membership)
+        && !status.membership.is_joint()
+        && status.membership_since <= status.committed;
+    let knows_no_leader = status.leader.is_none() && !group.protocol.is_leaderless();
     async move {
         if group.protocol.is_byzantine() {
             return change_under_pbft(&group, change, timeout).await;
+        }
+        // A leader that has removed itself is not told of its successor, and so cannot ask it.
+        if is_final && knows_no_leader {
+            return Ok(true);
         }
         let change = Admin::Change(change);
         // If the leader is to be removed, it first transfers leadership. Otherwise its
