@@ -77,6 +77,7 @@ mod timeline;
 mod tours;
 mod trip_orders;
 mod trips;
+mod unsettled;
 mod workflows;
 
 use std::{rc::Rc, time::Duration};

@@ -11,6 +11,7 @@ use super::{
     rest::await_service,
     service::Service,
     timeline::{Line, Timeline, readable},
+    unsettled,
 };
 use crate::{
     base::known_bugs::KnownBug,
@@ -39,6 +40,8 @@ pub(super) struct Report {
     pub(super) simulated: Duration,
     pub(super) processor_time: Duration,
     lines: Vec<Line>,
+    /// The replicas that were not at rest when the run failed.
+    unsettled: String,
 }
 
 pub(super) fn run_seed(seed: u64, bug: Option<KnownBug>, level: Level) -> Report {
@@ -79,13 +82,16 @@ pub(super) fn run_script(
             sleep(plan.election_timeout() / 10).await;
         }
         let failure = hangs().then(|| "the run does not end".to_owned());
+        let has_failed = failure.is_some() || panics::first().is_some();
+        let unsettled = if has_failed { unsettled::describe() } else { String::new() };
         let lines = timeline.take_lines();
         let (mut trace, tally) = machines.seen();
         lines.iter().for_each(|line| trace.note(&[], line.text.as_bytes()));
         let simulated = Duration::from_millis(machines.moment());
         run.abort();
         machines.switch_off();
-        Report { plan, failure, trace, tally, simulated, processor_time: Duration::ZERO, lines }
+        let processor_time = Duration::ZERO;
+        Report { plan, failure, trace, tally, simulated, processor_time, lines, unsettled }
     });
     report.failure = report.failure.or_else(|| Some(readable(panics::first()?.to_string())));
     report.processor_time = processor_time() - began;
@@ -107,6 +113,6 @@ impl Report {
                 writeln!(text, "{}", line.text).expect("a string has room");
             }
         }
-        text
+        text + &self.unsettled
     }
 }

@@ -213,6 +213,7 @@ impl Service {
         };
         self.owners.replace(Owners::new(&self.founders, earlier));
         let service = Rc::new(self);
+        super::unsettled::follow(&service);
         for node in service.founders.iter().copied() {
             service.machines.add(node);
             service.machines.set_wall(node, service.plan.first_clock_error_ms);
