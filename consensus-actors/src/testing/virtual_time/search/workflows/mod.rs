@@ -14,6 +14,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use self::program::{Diary, Move, NUDGE, SCRIPTS, Script, Theatre};
 use super::{
+    mistakes::Mistake,
     new_cluster,
     operator::Operator,
     plan::{Ending, Plan},
@@ -210,6 +211,12 @@ async fn await_status(service: &Service, key: &str, wanted: Status) -> String {
             return Ok(summary.error.unwrap_or_default());
         }
         assert!(summary.ended_at.is_none(), "{key} has ended, and should be {wanted:?}");
+        // A node that was given a short key lifetime has stopped the run. The group has kept its keys.
+        let doubts_key =
+            summary.error.as_ref().is_some_and(|error| error.contains("retry --force"));
+        if doubts_key && service.plan.mistakes.contains(&Mistake::WrongSetting) {
+            ask(service, async |theatre| theatre.scripts.at(key).force_retry().await).await.ok();
+        }
         Err(format!("{summary:?}"))
     })
     .await
