@@ -290,6 +290,11 @@ impl Platform for SimulatedPlatform {
         let random = Arc::clone(&self.random);
         let disk = self.disk.clone();
         Arc::new(move |job| {
+            // A real call would not have returned, so nothing after it would have begun this job.
+            #[cfg(test)]
+            if super::bad_calls::is_turn_struck() {
+                return super::bad_calls::keep_until_process_ends(job);
+            }
             // Jobs take different times, so they overtake each other and the node's actors.
             let mut random = lock(&random);
             let longest = if disk.is_congested() {
