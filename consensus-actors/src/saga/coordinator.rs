@@ -71,6 +71,8 @@ pub(super) struct Coordinator {
     /// Whether a query for news is in flight, and whether another one is needed afterwards.
     is_querying: bool,
     must_query: bool,
+    /// Whether a witness has planned its next query.
+    is_poll_planned: bool,
     /// The next timer: when it is due, and its handle.
     timer: Option<(Time, SpawnHandle)>,
 }
@@ -126,6 +128,7 @@ impl Coordinator {
             waiters: SagaWaiters::default(),
             is_querying: false,
             must_query: false,
+            is_poll_planned: false,
             timer: None,
         };
         thread.start_actor(coordinator)
@@ -453,6 +456,8 @@ impl Coordinator {
                 self.send_ready_work(ctx);
                 if self.must_query || news.more {
                     self.query_news(ctx);
+                } else {
+                    self.poll_if_witness(ctx);
                 }
             }
             Err(error) => {
@@ -464,6 +469,19 @@ impl Coordinator {
                     });
                 }
             }
+        }
+    }
+
+    /// A witness applies nothing, so only a repeated query shows that a saga has ended.
+    fn poll_if_witness(&mut self, ctx: &mut Context<Self>) {
+        let is_witness = self.context.group.log.status.membership().is_witness(self.context.node);
+        if is_witness && !self.is_poll_planned {
+            self.is_poll_planned = true;
+            ctx.run_later(RETRY_PAUSE, |coordinator, ctx| {
+                let _guard = AbortOnPanic("saga coordinator");
+                coordinator.is_poll_planned = false;
+                coordinator.query_news(ctx);
+            });
         }
     }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use consensus_actors::{Code, Result, eventual::Level};
 use consensus_core::replica::{FRAMEWORK_VERSION, Versions};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{await_regions, lean::add_name, run, settings::doctor_at_once};
 use crate::{
@@ -33,7 +33,7 @@ use crate::{
             divergence::update,
             operator::{Action, Operator, addition, removal, replacement},
             plan::Plan,
-            program::{FAMILIES, NAMES, PageClient},
+            program::{Errand, FAMILIES, NAMES, PageClient},
             rest::{await_service, eventually},
             service::{SMALL_CAPACITY, Service, node_id},
         },
@@ -203,6 +203,19 @@ fn only_node_is_replaced_over_a_slow_link() {
         account.end().await.expect("the new node serves alone");
         let peers = service.running(2).shared().identity.peer_table.peers();
         assert!(peers.get(&node_id(1)).is_some_and(|peer| peer.removed), "{peers:?}");
+    });
+}
+
+// Goal: a caller on a witness learns that its saga has ended, although that node applies nothing.
+#[test]
+fn saga_is_awaited_on_a_witness() {
+    operate(Plan::calm(3), async |service, operator, _| {
+        let add = operator.start_joining(service.setup(1), MemberRole::Witness);
+        operator.change_members(add).await;
+        let sagas = service.await_host(4).await.sagas();
+        let run = sagas.start(Errand { id: 1 }).await.expect("the cluster serves");
+        let ended = timeout(Duration::from_secs(5), run.wait()).await.expect("the wait ends");
+        ended.expect("the saga is known");
     });
 }
 
