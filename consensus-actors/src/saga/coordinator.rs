@@ -71,8 +71,8 @@ pub(super) struct Coordinator {
     /// Whether a query for news is in flight, and whether another one is needed afterwards.
     is_querying: bool,
     must_query: bool,
-    /// Whether a witness has planned its next query.
-    is_poll_planned: bool,
+    /// Whether a timer will repeat the query.
+    is_query_planned: bool,
     /// The next timer: when it is due, and its handle.
     timer: Option<(Time, SpawnHandle)>,
 }
@@ -128,7 +128,7 @@ impl Coordinator {
             waiters: SagaWaiters::default(),
             is_querying: false,
             must_query: false,
-            is_poll_planned: false,
+            is_query_planned: false,
             timer: None,
         };
         thread.start_actor(coordinator)
@@ -456,33 +456,34 @@ impl Coordinator {
                 self.send_ready_work(ctx);
                 if self.must_query || news.more {
                     self.query_news(ctx);
-                } else {
-                    self.poll_if_witness(ctx);
+                } else if self.is_witness() {
+                    // A witness applies nothing, so only a repeated query shows that a saga has ended.
+                    self.query_later(ctx);
                 }
             }
             Err(error) => {
                 if !self.stop_with_node(&error, ctx) {
                     tracing::debug!(group = %self.context.name, "cannot query sagas yet: {error}");
-                    ctx.run_later(RETRY_PAUSE, |coordinator, ctx| {
-                        let _guard = AbortOnPanic("saga coordinator");
-                        coordinator.query_news(ctx);
-                    });
+                    self.query_later(ctx);
                 }
             }
         }
     }
 
-    /// A witness applies nothing, so only a repeated query shows that a saga has ended.
-    fn poll_if_witness(&mut self, ctx: &mut Context<Self>) {
-        let is_witness = self.context.group.log.status.membership().is_witness(self.context.node);
-        if is_witness && !self.is_poll_planned {
-            self.is_poll_planned = true;
-            ctx.run_later(RETRY_PAUSE, |coordinator, ctx| {
-                let _guard = AbortOnPanic("saga coordinator");
-                coordinator.is_poll_planned = false;
-                coordinator.query_news(ctx);
-            });
+    fn is_witness(&self) -> bool {
+        self.context.group.log.status.membership().is_witness(self.context.node)
+    }
+
+    fn query_later(&mut self, ctx: &mut Context<Self>) {
+        if self.is_query_planned {
+            return;
         }
+        self.is_query_planned = true;
+        ctx.run_later(RETRY_PAUSE, |coordinator, ctx| {
+            let _guard = AbortOnPanic("saga coordinator");
+            coordinator.is_query_planned = false;
+            coordinator.query_news(ctx);
+        });
     }
 
     fn on_read_live_state(&self, saga: SagaId, to: oneshot::Sender<LiveState>) {

@@ -119,6 +119,8 @@ pub(super) struct Model {
     /// The visits to the present cluster's page that were acknowledged, and that were attempted.
     pub(super) visits_acknowledged: i64,
     pub(super) visits_attempted: i64,
+    /// Whether a node was once started with a short lifetime of idempotency keys.
+    pub(super) had_short_key_lifetime: bool,
 }
 
 impl Model {

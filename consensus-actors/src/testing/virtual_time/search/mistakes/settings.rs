@@ -79,6 +79,9 @@ pub(super) async fn change_for_a_while(operator: &mut Operator) {
         WrongSetting::ShortKeyLifetime,
         WrongSetting::OtherDigestInterval,
     ]);
+    if matches!(wrong, WrongSetting::ShortKeyLifetime) {
+        service.model.borrow_mut().had_short_key_lifetime = true;
+    }
     restart_with(&service, &[node], Some(wrong)).await;
     sleep(Duration::from_millis(operator.random.between(1_000, 4_000))).await;
     restart_with(&service, &[node], None).await;

@@ -14,7 +14,6 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use self::program::{Diary, Move, NUDGE, SCRIPTS, Script, Theatre};
 use super::{
-    mistakes::Mistake,
     new_cluster,
     operator::Operator,
     plan::{Ending, Plan},
@@ -214,7 +213,7 @@ async fn await_status(service: &Service, key: &str, wanted: Status) -> String {
         // A node that was given a short key lifetime has stopped the run. The group has kept its keys.
         let doubts_key =
             summary.error.as_ref().is_some_and(|error| error.contains("retry --force"));
-        if doubts_key && service.plan.mistakes.contains(&Mistake::WrongSetting) {
+        if doubts_key && service.model.borrow().had_short_key_lifetime {
             ask(service, async |theatre| theatre.scripts.at(key).force_retry().await).await.ok();
         }
         Err(format!("{summary:?}"))
