@@ -76,6 +76,19 @@ fn lone_replica_is_followed_once() {
     assert_eq!(timeouts_until_followed(&mut replica, 2), None);
 }
 
+// Goal: a replica that is two views ahead is followed all the way, although the first view works.
+#[test]
+fn lone_replica_is_followed_through_several_views() {
+    let mut replica = Replica::new(2);
+    replica.receive(4, Message::ViewChange(view_change(4, 2, Vec::new())));
+    replica.wait(Duration::ZERO);
+    (0..20).for_each(|_| replica.wait(TIMEOUT));
+    assert_eq!(replica.view(), 1);
+    begin_second_view(&mut replica, [(1, Vec::new()), (3, Vec::new())]);
+    replica.wait(TIMEOUT);
+    assert_eq!(replica.view(), 2);
+}
+
 // Goal: positions without a prepared batch get null requests, up to the last one with a batch.
 #[test]
 fn gaps_get_null_requests() {

@@ -48,7 +48,7 @@ pub(super) struct Suspicion {
     wrong_times: SortedMap<NodeId, View>,
     /// The peers that have left a view in which this replica still is, with that view and since when.
     gone_ahead: SortedMap<NodeId, (View, Time)>,
-    /// The last view that this replica has wanted to leave for the sake of each peer, and when.
+    /// The view up to which this replica follows each peer, and since when.
     followed: SortedMap<NodeId, (View, Time)>,
 }
 
@@ -142,13 +142,16 @@ impl State {
         let Suspicion { gone_ahead, followed, .. } = &mut self.suspicion;
         gone_ahead.retain(|_, (view, _)| *view == self.view);
         followed.retain(|_, (_, at)| self.now.since(*at) < FOLLOWED_ONCE_IN);
+        // The peer may be several views ahead. A faulty one gets at most one turn of all primaries.
+        let replicas = self.config.keyring().replicas().len() as u64;
+        let furthest = View(self.view.0.saturating_add(replicas));
         for change in self.view_changes.values().filter(|change| change.body.view > self.view) {
             let (_, since) = *gone_ahead.entry(change.signer).or_insert((self.view, self.now));
             if self.now.since(since) >= limit {
-                followed.entry(change.signer).or_insert((self.view, self.now));
+                followed.entry(change.signer).or_insert((change.body.view.min(furthest), self.now));
             }
         }
-        followed.values().any(|(view, _)| *view == self.view)
+        followed.values().any(|(view, _)| *view > self.view)
     }
 
     /// Suspects the primary if it is late, unreachable, or proven to be faulty.
