@@ -19,7 +19,7 @@ mod atomic;
 mod failures;
 mod leaderless;
 mod singletons;
-mod splits;
+pub(crate) mod splits;
 
 const BANK: Target<Account> = Target::named("bank");
 const MAIL: Sink<u64> = Sink::named("mail");

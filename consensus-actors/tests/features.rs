@@ -20,6 +20,7 @@ use tokio::{
 };
 
 use crate::{
+    manual::partitions::book::Ledger,
     modelling::{
         accounts::{Account, AccountClient},
         ledger::{ARCHIVE, LedgerPage, page_key},
@@ -212,6 +213,7 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         }
         "Sharding" => shard(cluster).await?,
         "Families on disk" => keep_on_disk(cluster).await?,
+        "Partitions" => call_procedure(cluster).await?,
         "Transactions" => transact(cluster.bell("a").await?, cluster.bell("b").await?).await?,
         "Sagas" => run_saga(cluster).await?,
         "Timers" => fire_timer(cluster.bell("a").await?).await?,
@@ -248,6 +250,13 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
 async fn shard(cluster: &Cluster) -> Result {
     let host = |node: &Node| node.family::<Tally>("sharded").sharding(Sharding::Range);
     assert_eq!(cluster.on_each_node(host).await?[0].at("a").add().await?, 1);
+    Ok(())
+}
+
+async fn call_procedure(cluster: &Cluster) -> Result {
+    let ledgers = cluster.on_each_node(|node| node.keyspace::<Ledger>("partitioned")).await?;
+    ledgers[0].at("a").open("ada".into(), 0).await?;
+    assert_eq!(ledgers[0].accounts.scan().keys().await?.items, ["a/ada"]);
     Ok(())
 }
 

@@ -20,6 +20,7 @@ mod memory;
 mod modelling;
 mod nodes;
 mod once;
+mod partitions;
 mod ports;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -49,6 +49,7 @@ pub use crate::{
         divergence, effects,
         fields::{encoded_fields, is_default},
         keyed::{ForKey, Keyed},
+        keyspace::{PROCEDURE_KEYS_MAX, Table, TableScan},
         parts::Key,
         releases, replica,
         request::STATE_KEY_BYTES_MAX,

@@ -30,6 +30,7 @@ pub use crate::{
     },
     server::tickets::UNAWAITED_TICKET,
     state::{
+        any_state::read_wholly,
         containment::{Danger, Hold, Place, Tracker},
         effects::{
             runs::{
@@ -42,6 +43,10 @@ pub use crate::{
         },
         items::{Trigger, TriggerKind},
         keyed::read_map_length,
+        keyspace::{
+            Keyspace, KeyspaceType, TableType, TableVisitor, Tables, check_key, is_of_partition,
+            partition_of, split_table, stored_key, stored_range,
+        },
         replica::{
             disk::{
                 prediction::{rows_of_call, rows_of_entry},
@@ -54,6 +59,7 @@ pub use crate::{
             repair::RepairStep,
         },
         reply::is_encoded_error,
+        request::without_key,
         scan::has_spent_read_budget,
         spans::invariants::check_hand_over,
         state_machine::FailedParts,

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | declare a replicated state | [`#[derive(Replicated)]`](derive@Replicated) |
 //! | give the state commands and queries | [`#[replicated]`](macro@replicated) |
+//! | change several states in one step | [`#[derive(Partition)]`](derive@Partition) |
 //! | use your own type in a state | [`#[derive(Deterministic)]`](derive@Deterministic) |
 //! | nest a struct in an eventually consistent state | [`#[derive(Mergeable)]`](derive@Mergeable) |
 //! | make the methods of an impl block the steps of a saga | [`#[saga]`](macro@saga) |
@@ -110,6 +111,32 @@ mod tests;
 #[proc_macro_derive(Replicated, attributes(replica))]
 pub fn derive_replicated(item: TokenStream) -> TokenStream {
     derive::replicated(item.into()).into()
+}
+
+/// Makes a struct of tables the partition of a keyspace, together with [`macro@replicated`].
+///
+/// ```ignore
+/// #[derive(Partition)]
+/// struct Ledger {
+///     accounts: Table<Account>,
+///     transfers: Table<Transfer>,
+/// }
+/// ```
+///
+/// Each field is a `Table` of a keyed state. The field's name is stored with the data, so it must
+/// never change. The block has methods marked `#[procedure]` or `#[query]`. See
+/// `docs/partitions.md`.
+///
+/// The macro also implements `Clone` and `Default`, and defines `LedgerFamilies`, which has a
+/// `Family` for each table.
+///
+/// # Options
+/// `#[replica(..)]` takes `protocol`, `name`, `events`, `retain`, `outbox`, `version`, `lock`,
+/// `snapshot`, `settings` and `crate`, as for [`derive@Replicated`]. `keyed` gives the type of the
+/// partitions' names, which is `String` by default.
+#[proc_macro_derive(Partition, attributes(replica))]
+pub fn derive_partition(item: TokenStream) -> TokenStream {
+    derive::partition(item.into()).into()
 }
 
 /// Merges a struct within an eventual state field by field. Derive `Deterministic` for it, too.
@@ -350,6 +377,16 @@ pub fn replicated(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn command(_: TokenStream, item: TokenStream) -> TokenStream {
     error::misplaced("command", "replicated", item.into()).into()
+}
+
+/// Marks a method of a [`derive@Partition`] as a procedure, inside a [`macro@replicated`] block.
+///
+/// It takes the options `name`, `since`, `trust`, `internal` and `program_only` of a command. An
+/// argument marked `#[arg(replies)]` is a `Vec` of the replies of the earlier calls in its
+/// transaction.
+#[proc_macro_attribute]
+pub fn procedure(_: TokenStream, item: TokenStream) -> TokenStream {
+    error::misplaced("procedure", "replicated", item.into()).into()
 }
 
 /// Marks a method as a query, inside a [`macro@replicated`] block. It is an error elsewhere.

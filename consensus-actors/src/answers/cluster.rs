@@ -254,6 +254,12 @@ pub(crate) struct Interface {
     pub(crate) keyed: bool,
     pub(crate) members: Vec<GroupMember>,
     pub(crate) deadline_ms: u64,
+    /// The keyspace whose groups and settings a table uses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keyspace: Option<String>,
+    /// The tables of a keyspace, as families.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tables: Vec<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

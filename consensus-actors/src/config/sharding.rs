@@ -25,6 +25,12 @@ pub(crate) fn group_of(key: &str, groups: usize) -> usize {
     (hash % groups.max(1) as u64) as usize
 }
 
+/// Does the same for a family that may be a `table` of a keyspace, where the partition counts.
+pub(crate) fn group_in_family(table: Option<&str>, key: &str, groups: usize) -> usize {
+    let partition = table.and_then(|_| key.split_once('/'));
+    group_of(partition.map_or(key, |(partition, _)| partition), groups)
+}
+
 /// Returns the name of a group of a family. Nodes with different numbers of groups never share one,
 /// since they would look for the same key in different groups. An eventual family has the number 0,
 /// and one group with its own name.

@@ -9,7 +9,9 @@ pub use consensus_core::{
     divergence::StateDigest,
     effects,
     eventual::{FieldError, FieldReader, FieldWriter, LawCheck, Machine, Mergeable},
+    internal::{TableVisitor, Tables, read_wholly},
     is_default, read_state,
+    replica::StateType,
 };
 pub use serde;
 use serde::{Serialize, de::DeserializeOwned};
@@ -21,7 +23,7 @@ pub use crate::{
     config::protocols::Protocol,
     exports::eventual::Delete,
     group::{
-        calls::call::{Call, MayRefuse, Reads, Transacts},
+        calls::call::{Call, MayRefuse, Procedure, Reads, Transacts},
         hosted::ToolAdapter,
         replica::Replica,
     },
@@ -29,6 +31,7 @@ pub use crate::{
         Answer, Apply, Command, Commands, Deletable, KeyedState, Query, Replicated, TypedClient,
         client::{Client, remote::Connecting},
         family::Family,
+        keyspace::{DeclaredTable, HostedKeyspace, KeyspaceGroups, Partition, check_keyspace_lock},
         lookup::{Indexed, Lookup},
         simulate::{Sim, check_merge_laws},
     },
@@ -102,6 +105,8 @@ pub trait Declared: Sized {
     const FIELDS: &'static [&'static str];
     /// Whether the type is [`KeyedState`].
     const IS_KEYED: bool;
+    /// Whether it is a struct of tables.
+    const IS_PARTITION: bool = false;
     /// Whether its keys are integers.
     const HAS_INTEGER_KEYS: bool = false;
     /// The first field that is marked `trust`.

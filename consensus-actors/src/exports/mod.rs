@@ -19,11 +19,12 @@ pub mod transaction;
 pub use consensus_core::Capability;
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
-    Outcome, ReadLevel, StateError, StateMachine, WallTime, divergence::StateDigest, is_default,
-    read_state,
+    Outcome, PROCEDURE_KEYS_MAX, ReadLevel, StateError, StateMachine, Table, WallTime,
+    divergence::StateDigest, is_default, read_state,
 };
 pub use consensus_macros::{
-    Deterministic, Replicated, command, main, query, replicated, saga, simulate, step,
+    Deterministic, Partition, Replicated, command, main, procedure, query, replicated, saga,
+    simulate, step,
 };
 pub use metrics;
 #[cfg(feature = "opentelemetry")]
@@ -52,6 +53,7 @@ pub use crate::{
         Answer, Apply, Command, Commands, KeyedState, Query, Replicated,
         client::Client,
         family::Family,
+        keyspace::{Keyspace, Partition},
         simulate::{Checked, Generator, Sim},
     },
     schema::deterministic::Deterministic,

@@ -26,10 +26,10 @@ pub use serde::{Deserialize, Serialize};
 #[cfg(feature = "simulation")]
 pub use crate::simulation::ServiceSim;
 pub use crate::{
-    Call, Client, Code, Cx, Deterministic, Error, Node, Outcome, Replica, Replicated, Sim,
-    StateMachine, WallTime, command,
+    Call, Client, Code, Cx, Deterministic, Error, Node, Outcome, Partition, Replica, Replicated,
+    Sim, StateMachine, Table, WallTime, command,
     effects::{Delete as _, HasEvents as _},
-    query, replicated, saga,
+    procedure, query, replicated, saga,
     saga::SagaDefinition as _,
     simulate, step,
 };

@@ -18,4 +18,6 @@
 //! [`Scan::keys`] reads a [`Page`] of them, and [`Scan::query`] also runs a query on the state of
 //! each. `docs/families.md` has the guarantees and the limits.
 
+pub use consensus_core::TableScan;
+
 pub use crate::replicated::scan::{Page, Scan};

@@ -17,7 +17,7 @@
 //! | type | comes from |
 //! | --- | --- |
 //! | [`Hosting`] | [`Node::host`](crate::Node::host) |
-//! | [`HostingFamily`] | [`Node::family`](crate::Node::family) |
+//! | [`HostingFamily`] | [`Node::family`](crate::Node::family), [`Node::keyspace`](crate::Node::keyspace) |
 //! | [`Deciding`] | [`Node::decide`](crate::Node::decide) |
 //! | [`Connecting`] | `connect` of a typed client |
 //! | [`WithToken`] | [`Call::token`](crate::Call::token) |
@@ -34,6 +34,7 @@
 //! | [`Writes`] | a `#[command]` |
 //! | [`Transacts`] | a `#[command(tx)]` |
 //! | [`MayRefuse`] | a `#[command(tx)]` that returns a `Result` |
+//! | [`Procedure`] | a `#[procedure]` |
 //!
 //! In generic code, the bound [`Changes`] accepts the markers of commands, and [`InTransaction`]
 //! those of calls that can be part of a transaction.
@@ -46,7 +47,7 @@
 pub use crate::{
     base::duration::IntoDuration,
     group::calls::call::{
-        Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
+        Calling, Changes, InTransaction, MayRefuse, Procedure, Reads, Transacts, WithToken, Writes,
     },
     node::{decisions::calls::Deciding, families::HostingFamily, hosting::group::Hosting},
     replicated::{client::remote::Connecting, simulate::Whole},

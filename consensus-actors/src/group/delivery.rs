@@ -8,6 +8,7 @@ use consensus_core::{
     GroupId,
     client::Ask,
     effects::{EffectCommand, Item},
+    internal::split_table,
     server::{Delivery, Receiver},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -53,6 +54,8 @@ pub(crate) trait WorkflowSinks: Any + Send + Sync {
 pub(crate) struct SinkCall {
     pub(crate) id: String,
     pub(crate) message: Item,
+    /// The key of the sending state, as the program knows it.
+    pub(crate) key: String,
     /// Gets the encoded command with which the sink replies, if it does.
     pub(crate) result: oneshot::Sender<Result<Option<Bytes>>>,
 }
@@ -107,7 +110,7 @@ impl Sender {
 
     async fn call_sink(&self, message: &Item) -> Result<Delivered> {
         let reply = if self.kind.is_workflow() {
-            self.check_takes_replies_for(self.kind.name)?;
+            self.check_takes_replies_for(self.kind.name, message)?;
             let sinks = self.groups.find_workflow(self.root).ok_or_else(missing_workflow)?;
             sinks.call(message.clone(), self.may_have_crashed_node(message)).await?
         } else {
@@ -130,10 +133,13 @@ impl Sender {
     async fn call_handler(&self, message: &Item) -> Result<Option<Bytes>> {
         let sink = self.groups.find_sink(&message.name_text()).ok_or_else(unknown_recipient)?;
         if let Some(state) = sink.replies_to {
-            self.check_takes_replies_for(state)?;
+            self.check_takes_replies_for(state, message)?;
         }
         let (result, handled) = oneshot::channel();
-        let call = SinkCall { id: item_id(self.root, message), message: message.clone(), result };
+        let stored = message.key_text();
+        let key = if self.kind.is_keyspace() { split_table(&stored).1 } else { &stored }.to_owned();
+        let id = item_id(self.root, message);
+        let call = SinkCall { id, message: message.clone(), key, result };
         // If the handler is gone, `result` is dropped, which the next statement reports.
         sink.calls.send(call).ok();
         handled.await.map_err(|_| Error::application("the handler's thread has ended"))?
@@ -141,12 +147,12 @@ impl Sender {
 
     /// Checks that a command of `state` can be this group's reply. It comes before the call, since
     /// the sink would otherwise do work of which the sender never learns.
-    fn check_takes_replies_for(&self, state: &str) -> Result {
-        if state != self.kind.name {
+    fn check_takes_replies_for(&self, state: &str, message: &Item) -> Result {
+        let sender = self.kind.of_key(&message.key_text()).name;
+        if state != sender {
             let message = format!(
-                "the sink replies with a command of `{state}`, but the sender is a `{}`; reply \
-                 with a command of the sender",
-                self.kind.name
+                "the sink replies with a command of `{state}`, but the sender is a `{sender}`; \
+                 reply with a command of the sender"
             );
             return Err(Error::new(Code::Config, message));
         }

@@ -32,6 +32,7 @@ use tokio::{
 use super::{
     named_call::{NamedCall, find_operation},
     region::{NO_ROLE, ShardedFamily, node_of},
+    tables::{HostedTable, TableView},
 };
 use crate::{
     answers::{EffectReport, KeyReport, Quarantine, QuarantinedCall},
@@ -111,6 +112,8 @@ pub(crate) struct HostedType {
     /// Adds the types of the arguments, and those of the replies.
     pub(crate) add_schemas: fn(&mut Schemas, &mut Schemas),
     pub(crate) launch: fn(WayToHost, Option<&Thread>) -> ReplicaHandle,
+    /// In the type of a keyspace: its tables, and its partitions. Calls use their types, not this.
+    pub(crate) tables: &'static [HostedTable],
 }
 
 impl HostedType {
@@ -144,6 +147,14 @@ impl HostedType {
     /// Returns whether only the program itself may call an operation.
     pub(crate) fn is_for_program_only(&self, operation: &str) -> bool {
         self.is_program_only || self.program_only_operations.contains(&operation)
+    }
+
+    /// Returns whether anything is closed to callers from outside.
+    pub(crate) fn has_program_only(&self) -> bool {
+        self.is_program_only
+            || !self.program_only_operations.is_empty()
+            || self.indexes.iter().any(|index| index.is_program_only)
+            || self.tables.iter().any(|table| table.kind.has_program_only())
     }
 
     pub(crate) fn is_closed_index(&self, name: &str) -> bool {
@@ -218,6 +229,10 @@ pub(crate) struct Group {
     pub(crate) family: Option<Arc<ShardedFamily>>,
     /// In a region: the router of its root.
     pub(crate) router: Option<Arc<super::calls::router::Router>>,
+    /// In a keyspace: the group as the users of each table see it.
+    pub(crate) views: Vec<Arc<Self>>,
+    /// Set if this is one of those views.
+    pub(crate) view: Option<TableView>,
 }
 
 /// Sends a call, and returns its reply as JSON.
@@ -247,6 +262,9 @@ impl Group {
 
     /// Returns the receiver of calls to the state.
     pub(crate) fn sink(&self) -> Arc<dyn CallSink> {
+        if let Some(view) = &self.view {
+            return Arc::clone(&view.sink) as _;
+        }
         match (&self.eventual, &self.router) {
             (Some(data), _) => Arc::clone(data) as _,
             (_, Some(router)) if router.name() == self.name => Arc::clone(router) as _,
@@ -261,6 +279,7 @@ impl Group {
 
     /// Refuses a key that the program could never reach, such as `007` for a number.
     fn check_key(&self, call: &NamedCall<'_>) -> Result {
+        self.check_key_in_table(call.state)?;
         match self.kind.state.is_key.zip(call.state) {
             Some((is_key, key)) if !is_key(key) => {
                 let message = format!(
@@ -275,7 +294,23 @@ impl Group {
 
     fn query_request(&self, operation: &Operation, call: NamedCall<'_>) -> Result<Ask> {
         let level = (self.kind.state.read_level)(operation.name);
-        Ok(Ask::Query { query: (self.kind.encode_query)(operation, &call)?, level })
+        Ok(Ask::Query { query: self.encode(self.kind.encode_query, operation, call)?, level })
+    }
+
+    /// Encodes a call with its key as the group stores it.
+    fn encode<T>(
+        &self,
+        encoder: Encoder<T>,
+        operation: &Operation,
+        call: NamedCall<'_>,
+    ) -> Result<T> {
+        let key = call.state.map(|key| self.stored_key(key));
+        encoder(operation, &NamedCall { state: key.as_deref(), ..call })
+    }
+
+    /// Returns the name by which errors refer to the receiver of a call.
+    fn name_in_errors(&self) -> &str {
+        if self.view.is_some() { self.public_name() } else { &self.name }
     }
 
     /// Applies a command. Commands with the same `key` are applied only once.
@@ -293,18 +328,18 @@ impl Group {
     /// Checks and encodes a command. Also returns whether it may share an entry of the log.
     pub(crate) fn command_call(
         &self,
-        call: NamedCall<'_>,
+        mut call: NamedCall<'_>,
         key: Option<&str>,
     ) -> Result<(Call<Bytes>, bool)> {
         let Interface { commands, queries } = self.kind.state.interface;
-        let operation = find_operation(&self.name, "command", &call, commands, queries)?;
+        let operation = find_operation(self.name_in_errors(), "command", &call, commands, queries)?;
         self.check_key(&call)?;
-        let (command, may_batch) = (self.kind.encode_command)(operation, &call)?;
+        let options = std::mem::take(&mut call.eventual);
+        let (command, may_batch) = self.encode(self.kind.encode_command, operation, call)?;
         let ask = match key {
             Some(key) => Ask::Keyed { key: idempotency_key(key)?, command },
             None => Ask::Command(command),
         };
-        let options = call.eventual;
         Ok((
             Call::new(self.sink(), Ok(ask)).with_eventual(|eventual| *eventual = options),
             may_batch,
@@ -313,7 +348,7 @@ impl Group {
 
     pub(crate) fn query_call(&self, call: NamedCall<'_>) -> Result<Call<Bytes>> {
         let Interface { commands, queries } = self.kind.state.interface;
-        let operation = find_operation(&self.name, "query", &call, queries, commands)?;
+        let operation = find_operation(self.name_in_errors(), "query", &call, queries, commands)?;
         Ok(Call::new(self.sink(), Ok(self.query_request(operation, call)?)))
     }
 
@@ -386,10 +421,11 @@ impl Group {
         let Interface { commands, queries } = self.kind.state.interface;
 
         if queries.iter().any(|query| query.name == call.name) {
-            let operation = find_operation(&self.name, "query", &call, queries, commands)?;
+            let operation =
+                find_operation(self.name_in_errors(), "query", &call, queries, commands)?;
             return self.query_request(operation, call);
         }
-        let operation = find_operation(&self.name, "command", &call, commands, queries)?;
+        let operation = find_operation(self.name_in_errors(), "command", &call, commands, queries)?;
         self.check_key(&call)?;
         if !(self.kind.state.is_transactional)(operation.name) {
             let can = commands
@@ -400,12 +436,13 @@ impl Group {
                 "the command {:?} of {:?} cannot be part of a transaction: its method is not \
                  marked `#[command(tx)]`; those that are: {}",
                 operation.name,
-                self.name,
+                self.name_in_errors(),
                 listed(can)
             );
             return Err(Error::new(Code::InvalidArgument, message));
         }
-        (self.kind.encode_command)(operation, &call).map(|(command, _)| Ask::Command(command))
+        self.encode(self.kind.encode_command, operation, call)
+            .map(|(command, _)| Ask::Command(command))
     }
 
     /// Returns the transactions that the group has not finished, as far as this node knows.

@@ -35,6 +35,7 @@ pub(crate) mod split_roles;
 pub(crate) mod spool;
 pub(crate) mod status;
 pub(crate) mod streams;
+pub(crate) mod tables;
 pub(crate) mod threads;
 pub(crate) mod wiring;
 pub(crate) mod write_pause;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::{
     calls::router::Router,
     delivery::{SinkHandle, WorkflowSinks},
-    hosted::Group,
+    hosted::{Group, HostedType},
     replica::{Mail, ReplicaHandle},
 };
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
         error::{Code, Error, Result},
         sync::lock,
     },
-    config::sharding::{group_name, group_of},
+    config::sharding::{group_in_family, group_name},
     group::calls::pending_call::CallSink,
     net::transport::{FailureDetector, GroupReceiver},
     storage::{
@@ -59,8 +59,9 @@ struct Tables {
     ticks_left: u128,
     /// The program's groups, once they take calls. The directory is not among them.
     by_name: SortedMap<String, Arc<Group>>,
-    /// The number of groups of each family.
+    /// The number of groups of each family. A keyspace counts as one.
     families: SortedMap<String, usize>,
+    keyspaces: SortedMap<String, &'static HostedType>,
     stopped: SortedSet<GroupId>,
     /// The routers of the roots of sharded families.
     routers: SortedMap<GroupId, Arc<Router>>,
@@ -70,6 +71,23 @@ struct Tables {
     sinks: SortedMap<String, SinkHandle>,
     /// The sinks of workflows, by each group with which their families were founded.
     workflows: SortedMap<GroupId, Arc<dyn WorkflowSinks>>,
+}
+
+/// The groups behind the name of a family.
+#[derive(Clone, Copy)]
+pub(crate) struct NamedFamily<'a> {
+    /// The name after which the groups are named. For a table, it is that of its keyspace.
+    pub(crate) name: &'a str,
+    /// The number of groups.
+    pub(crate) size: usize,
+    pub(crate) table: Option<&'static str>,
+}
+
+impl NamedFamily<'_> {
+    /// Returns the name of the group that has a caller's key.
+    pub(crate) fn group_of(self, key: &str) -> String {
+        group_name(self.name, group_in_family(self.table, key, self.size), self.size)
+    }
 }
 
 /// The actors behind an id. An eventual group has two ids with one name: its log and its data.
@@ -242,9 +260,7 @@ impl Groups {
     /// Returns the group with this name, or the group of this family that has the key.
     pub(crate) fn id_of(&self, name: &str, key: Option<&str>) -> Option<GroupId> {
         match key {
-            Some(key) => self
-                .family_size(name)
-                .map(|size| GroupId::named(&group_name(name, group_of(key, size), size))),
+            Some(key) => Some(GroupId::named(&self.find_family(name)?.group_of(key))),
             None => self.find(name).map(|_| GroupId::named(name)),
         }
     }
@@ -290,8 +306,34 @@ impl Groups {
         lock(&self.tables).workflows.get(&root).cloned()
     }
 
-    pub(crate) fn add_family(&self, name: &str, groups: usize) {
-        lock(&self.tables).families.insert(name.to_owned(), groups);
+    pub(crate) fn add_family(&self, name: &str, groups: usize, kind: &'static HostedType) {
+        let mut tables = lock(&self.tables);
+        tables.families.insert(name.to_owned(), groups);
+        if kind.is_keyspace() {
+            tables.keyspaces.insert(name.to_owned(), kind);
+        }
+    }
+
+    /// Returns the family that callers mean by a name, which may be that of a keyspace's table.
+    pub(crate) fn find_family<'a>(&self, name: &'a str) -> Option<NamedFamily<'a>> {
+        let tables = lock(&self.tables);
+        let in_keyspace = |keyspace: &'a str| {
+            Some((keyspace, Some(tables.keyspaces.get(keyspace)?.table_named(keyspace, name)?)))
+        };
+        let (name, table) = in_keyspace(name)
+            .or_else(|| in_keyspace(name.rsplit_once('.')?.0))
+            .unwrap_or((name, None));
+        Some(NamedFamily { name, size: *tables.families.get(name)?, table })
+    }
+
+    /// Checks that a new group or family does not hide a table.
+    pub(crate) fn check_is_no_table(&self, name: &str) -> Result {
+        let Some(keyspace) = self.find_family(name).filter(|family| family.name != name) else {
+            return Ok(());
+        };
+        let message =
+            format!("{name:?} is a table of the keyspace {:?}; use another name", keyspace.name);
+        Err(Error::new(Code::GroupExists, message))
     }
 
     /// Returns the number of groups of a family.

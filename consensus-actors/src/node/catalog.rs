@@ -16,11 +16,11 @@ use crate::{
         error::{Code, Error, Result},
         sync::lock,
     },
-    config::sharding::{group_name, group_of, root_id},
+    config::sharding::{first_groups, group_name, root_id},
     group::{
         delivery::missing_workflow,
         hosted::{Group, HostedType},
-        registry::Groups,
+        registry::{Groups, NamedFamily},
     },
     node::settings::NodeSettings,
 };
@@ -28,6 +28,11 @@ use crate::{
 /// For how long after its start a node may still host more groups, if it does not report that all
 /// are hosted.
 const STARTING_PERIOD: Duration = Duration::from_secs(10);
+
+/// Returns a group as the users of a family see it.
+fn view(group: Arc<Group>, family: NamedFamily<'_>) -> Arc<Group> {
+    family.table.and_then(|table| group.view_of(table).cloned()).unwrap_or(group)
+}
 
 /// The node's groups as callers name them.
 pub(crate) struct Catalog {
@@ -63,7 +68,8 @@ impl Catalog {
 
     /// Answers [`Self::ask_for_type`] if it has asked for this name, and then never returns.
     pub(super) async fn stop_if_wanted(&self, name: &str, kind: &'static HostedType) {
-        let question = lock(&self.wanted_type).take_if(|(wanted, _)| wanted == name);
+        let question = lock(&self.wanted_type)
+            .take_if(|(wanted, _)| wanted == name || kind.table_named(name, wanted).is_some());
         if let Some((_, answer)) = question {
             answer.send(kind).ok();
             std::future::pending().await
@@ -103,17 +109,17 @@ impl Catalog {
         self.is_starting() && Arc::strong_count(&self.hosting_calls) > 1
     }
 
-    /// Returns whether the node hosts a family of this name.
+    /// Returns whether the node hosts a family of this name, which may be a table of a keyspace.
     pub(crate) fn is_family(&self, name: &str) -> bool {
-        self.groups.family_size(name).is_some()
+        self.groups.find_family(name).is_some()
     }
 
     /// Returns the group that has the state with a key. Without a key, returns the group of this
-    /// name.
+    /// name. In a keyspace, it returns the view for the named table.
     pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<Group>> {
         let find = self.begin_search();
-        match (self.groups.family_size(name), key) {
-            (Some(groups), Some(key)) => find(&group_name(name, group_of(key, groups), groups)),
+        match (self.groups.find_family(name), key) {
+            (Some(family), Some(key)) => Ok(view(find(&family.group_of(key))?, family)),
             (Some(_), None) => {
                 let message = format!(
                     "{name:?} has a state for each key, and the key is missing; use \
@@ -132,13 +138,34 @@ impl Catalog {
         }
     }
 
-    /// Returns a hosted group, or the first group of a family.
+    /// Returns a hosted group, or the first group of a family. In a keyspace, it returns the view for
+    /// the named table.
     pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<Group>> {
         let find = self.begin_search();
-        match self.groups.family_size(name) {
-            Some(groups) => find(&group_name(name, 0, groups)),
+        match self.groups.find_family(name) {
+            Some(family) => Ok(view(find(&group_name(family.name, 0, family.size))?, family)),
             None => find(name),
         }
+    }
+
+    /// Does the same, but returns the whole group of a keyspace, and knows no tables.
+    pub(crate) fn first_group(&self, name: &str) -> Result<Arc<Group>> {
+        let find = self.begin_search();
+        find(&group_name(name, 0, self.groups.family_size(name).unwrap_or(0)))
+    }
+
+    /// Returns the groups with which a family was founded, or the group of this name. In a keyspace,
+    /// it returns the views for the named table.
+    pub(crate) fn roots(&self, name: &str) -> Result<Vec<Arc<Group>>> {
+        let find = self.begin_search();
+        let Some(family) = self.groups.find_family(name) else {
+            let group = find(name)?;
+            if group.kind.is_keyspace() {
+                return Err(group.kind.without_table(group.public_name()));
+            }
+            return Ok(vec![group]);
+        };
+        first_groups(family.name, family.size).map(|name| Ok(view(find(&name)?, family))).collect()
     }
 
     /// Returns a hosted group.
@@ -154,9 +181,18 @@ impl Catalog {
     }
 
     fn missing_group(&self, name: &str, was_starting: bool) -> Error {
+        if let Some(keyspace) = self.groups.find_family(name).filter(|family| family.name != name) {
+            let message = format!(
+                "{name:?} is a table, and has no groups of its own; name its keyspace {:?}",
+                keyspace.name
+            );
+            return Error::new(Code::UnknownGroup, message);
+        }
         let groups = self.groups.all();
-        let names = groups.iter().map(|(name, group)| {
-            group.family.as_ref().map_or(name, |family| &family.name).as_str()
+        let names = groups.iter().flat_map(|(name, group)| {
+            let own = group.family.as_ref().map_or(name, |family| &family.name).as_str();
+            let tables = group.views.iter().map(|view| view.public_name());
+            tables.chain((!group.kind.is_keyspace()).then_some(own))
         });
         let names = std::collections::BTreeSet::from_iter(names);
         let names = names.iter().copied().filter(|hosted| *hosted != name);

@@ -197,6 +197,10 @@ impl Node {
     /// contradict each other.
     pub fn host<S: Replicated>(&self, name: impl Into<String>) -> Hosting<S> {
         const {
+            assert!(
+                !S::IS_PARTITION,
+                "this is a partition: host it with `node.keyspace::<..>(name)`"
+            );
             assert!(!S::IS_KEYED, "this state is keyed: host it with `node.family::<..>(name)`");
         }
         Hosting::new(self.shared.clone(), name.into())

@@ -7,7 +7,11 @@ use std::{
 };
 
 use consensus_core::{
-    StateMachine, effects::EffectQuery, internal::ExportedState, msgpack::Nils, replica::AnyState,
+    StateMachine,
+    effects::EffectQuery,
+    internal::{ExportedState, split_table},
+    msgpack::Nils,
+    replica::AnyState,
 };
 use serde_json::{Value, value::to_raw_value};
 
@@ -61,7 +65,7 @@ pub(crate) async fn read_only_state(group: Arc<dyn CallSink>) -> Result<Exported
 }
 
 impl HostedType {
-    /// Returns the line for a state that a replica has sent.
+    /// Returns the line for a state that a replica has sent. Its key is the stored one.
     pub(crate) fn export_line(&self, key: Option<&str>, state: ExportedState) -> Result<String> {
         let (form, state) = match state {
             ExportedState::Encoded { form, state } => (form, state),
@@ -81,7 +85,9 @@ impl HostedType {
         form: u32,
         input: &mut dyn Read,
     ) -> Result<String> {
-        let converted = catch_unwind(AssertUnwindSafe(|| (self.state_to_json)(form, input)));
+        let to_json = self.of_key(key.unwrap_or_default()).state_to_json;
+        let key = key.map(|key| if self.is_keyspace() { split_table(key).1 } else { key });
+        let converted = catch_unwind(AssertUnwindSafe(|| to_json(form, input)));
         let converted = converted.unwrap_or_else(|_| Err("converting it panics".to_owned()));
         let state = converted.map_err(|reason| not_exported(key, &reason))?;
         Ok(match key {

@@ -7,7 +7,7 @@ use consensus_core::{
 };
 
 use crate::{
-    config::sharding::group_of,
+    config::sharding::group_in_family,
     group::calls::pending_call::CallSink,
     replicated::{KeyedState, Replicated, client::Client},
     schema::Schemas,
@@ -22,11 +22,13 @@ use crate::{
 /// [`Lookup`](crate::index::Lookup).
 pub struct Family<S: KeyedState> {
     groups: Arc<[Client<Keyed<S>>]>,
+    /// Set if the family is part of a keyspace.
+    table: Option<&'static str>,
 }
 
 impl<S: KeyedState> Clone for Family<S> {
     fn clone(&self) -> Self {
-        Self { groups: Arc::clone(&self.groups) }
+        Self { groups: Arc::clone(&self.groups), table: self.table }
     }
 }
 
@@ -38,7 +40,7 @@ impl<S: KeyedState> std::fmt::Debug for Family<S> {
 
 impl<S: KeyedState> Family<S> {
     pub(crate) fn of_groups(groups: Vec<Client<Keyed<S>>>) -> Self {
-        Self { groups: groups.into() }
+        Self { table: groups[0].sink().table(), groups: groups.into() }
     }
 
     pub(crate) fn sinks(&self) -> Vec<Arc<dyn CallSink>> {
@@ -52,7 +54,7 @@ impl<S: KeyedState> Family<S> {
     }
 
     pub(super) fn client_of(&self, key: String) -> Client<S> {
-        let number = group_of(&key, self.groups.len());
+        let number = group_in_family(self.table, &key, self.groups.len());
         let group = self.groups.get(number).expect("a family has a group for each number");
         Client::for_key(group, key)
     }

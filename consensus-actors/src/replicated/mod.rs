@@ -7,6 +7,7 @@
 pub(crate) mod client;
 pub(crate) mod export;
 pub(crate) mod family;
+pub(crate) mod keyspace;
 pub(crate) mod lookup;
 pub(crate) mod scan;
 pub(crate) mod session;
@@ -30,7 +31,7 @@ use crate::{
         replica::Replica,
     },
     replicated::{client::Client, simulate::Sim},
-    schema::{self, recorded::Schema},
+    schema::{self, LockedType, recorded::Schema},
 };
 
 /// A state machine that a node can host.
@@ -155,6 +156,10 @@ fn schema_of<S: Replicated>() -> Arc<Schema> {
     Schema::of::<S>(S::argument_defaults, S::EVENT_TYPE, S::REPLY_TYPES)
 }
 
+fn locked_type<S: Replicated + Commands>() -> LockedType {
+    LockedType::of::<S>(S::BODIES, S::defaults(), S::EVENT_TYPE, S::REPLY_TYPES, S::INDEX_TYPES)
+}
+
 /// Returns the type of a state machine, with what only this crate knows about it.
 const fn described_type<S: Replicated>() -> &'static StateType {
     &const {
@@ -207,6 +212,7 @@ impl HostedType {
                 encode_query: encode_query::<S>,
                 add_schemas: tools.add_schemas,
                 launch: Replica::<S>::launch,
+                tables: &[],
             }
         }
     }
@@ -282,6 +288,10 @@ pub trait Commands: StateMachine {
     /// changes.
     const BODIES: &'static [(&'static str, &'static str)] = &[];
 
+    /// The names of those commands that are procedures.
+    #[doc(hidden)]
+    const PROCEDURES: &'static [&'static str] = &[];
+
     /// Returns the arguments that a caller may omit: the command, the argument, and its default as
     /// text.
     fn defaults() -> Vec<(&'static str, &'static str, String)> {
@@ -302,15 +312,7 @@ pub trait Commands: StateMachine {
     where
         Self: Replicated,
     {
-        schema::check::<Self>(
-            Self::NAME,
-            Self::BODIES,
-            Self::defaults(),
-            Self::EVENT_TYPE,
-            Self::REPLY_TYPES,
-            Self::INDEX_TYPES,
-            file.as_ref(),
-        );
+        schema::check(Self::NAME, locked_type::<Self>(), Vec::new(), file.as_ref());
     }
 }
 

@@ -14,7 +14,7 @@ use consensus_core::{
     client::Ask,
     effects::EffectQuery,
     index::{KEY_ORDER, Order},
-    internal::{Demand, has_spent_read_budget},
+    internal::{Demand, has_spent_read_budget, stored_range},
     scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, next_after, next_at, successor},
     spans::{Layout, Span},
 };
@@ -336,6 +336,10 @@ impl ScanPlan {
         }
         let mut range = self.unread_range();
         let Self { groups, order, deadline, .. } = self;
+        let table = groups[0].table();
+        if let Some(table) = table {
+            range = stored_range(table, range);
+        }
         let range_hash = XxHash3_64::oneshot(range.start.as_bytes()) as u32;
         let first_group = Arc::clone(&groups[0]);
         Box::pin(run_admitted(first_group, range_hash, deadline, move |deadline| async move {
@@ -354,7 +358,7 @@ impl ScanPlan {
                     }
                     bytes += key.len() + answer.len();
                     range.limit -= 1;
-                    items.push((key, answer));
+                    items.push((without_table(table, key), answer));
                 }
                 let Some(next) = page.next else { return Ok(Page { items, next: None }) };
                 let is_full = range.limit == 0 || bytes >= PAGE_BYTES;
@@ -365,6 +369,14 @@ impl ScanPlan {
             }
         }))
     }
+}
+
+/// Returns a stored key as the users of a family know it, which may be a `table` of a keyspace.
+pub(super) fn without_table(table: Option<&str>, mut key: String) -> String {
+    if let Some(table) = table {
+        key.replace_range(..=table.len(), "");
+    }
+    key
 }
 
 /// Returns the first keys of a range, merged from all groups that may have them. If a region no
@@ -396,7 +408,7 @@ async fn read_page(
 /// Ordered keys begin in one region, which is then read to its end or to that of `span`.
 async fn first_parts(root: &Arc<dyn CallSink>, span: &Span, order: Order) -> Result<Vec<Part>> {
     let span_for = |layout| match (layout, order) {
-        (Layout::Hash, _) => Span::default(),
+        (Layout::Hash | Layout::Partition, _) => Span::default(),
         (Layout::Range, Order::Ascending) => Span::at(span.start.clone()),
         (Layout::Range, Order::Descending) => span.clone(),
     };

@@ -119,11 +119,11 @@ impl<T: DeserializeOwned> Stream for Events<T> {
     type Item = Result<Event<T>>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(next) = ready!(self.0.poll_item(cx)) else { return Poll::Ready(None) };
         let decode_event = |item: Item| {
             let value = if item.kind() == Kind::Event { Some(decode(item.value())?) } else { None };
-            Ok(Event { key: item.key_text().into_owned(), time: item.time(), value })
+            Ok(Event { key: self.0.key_of(&item), time: item.time(), value })
         };
-        let Some(next) = ready!(self.0.poll_item(cx)) else { return Poll::Ready(None) };
         Poll::Ready(Some(next.and_then(decode_event)))
     }
 }

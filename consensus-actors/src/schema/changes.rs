@@ -49,6 +49,21 @@ use Verdict::{Safe, SafeIf, Unsafe};
 use consensus_core::sorted::{self, SortedSet};
 
 impl Change {
+    pub(super) fn safe(what: String, why: String) -> Self {
+        Self { verdict: Safe, stops_node: false, what, why }
+    }
+
+    /// Returns a change with which no node serves.
+    pub(super) fn refused(what: String, why: String) -> Self {
+        Self { verdict: Unsafe, stops_node: true, what, why }
+    }
+
+    /// Names the table of a keyspace whose type has changed, if there is one.
+    pub(super) fn in_table(self, table: Option<&str>) -> Self {
+        let Some(table) = table else { return self };
+        Self { what: format!("in table `{table}`: {}", self.what), ..self }
+    }
+
     pub(super) fn in_one_line(&self) -> String {
         format!("{}: {}", self.what, self.why)
     }

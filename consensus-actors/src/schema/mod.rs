@@ -14,8 +14,8 @@ use std::{
 
 use consensus_core::StateMachine;
 
-use self::changes::Program;
 pub(crate) use self::shape::state_schema;
+use self::{changes::Program, keyspace::Types};
 pub use self::{
     index_type::{IndexType, ValuePart},
     json_schema::Schemas,
@@ -28,6 +28,7 @@ mod file;
 mod format;
 mod index_type;
 mod json_schema;
+mod keyspace;
 mod parts;
 pub(crate) mod recorded;
 mod shape;
@@ -44,18 +45,32 @@ enum Update {
     Always,
 }
 
-/// Compares the commands and the state of `S` with the file. Writes the file instead if the
+/// A type as the lock file records it.
+pub(crate) struct LockedType(Program);
+
+impl LockedType {
+    pub(crate) fn of<S: StateMachine>(
+        bodies: &[(&str, &str)],
+        defaults: Vec<(&str, &str, String)>,
+        events: Option<EventType>,
+        replies: &[(&str, EventType)],
+        indexes: &[IndexType],
+    ) -> Self {
+        let mut program = describe::<S>(bodies, defaults, events, replies);
+        program.lines.extend(indexes.iter().map(shape::describe_index));
+        Self(program)
+    }
+}
+
+/// Compares a type, and its tables if it has any, with the file. Writes the file instead if the
 /// environment has `UPDATE_STATE_LOCK=1` and no change is unsafe, or `UPDATE_STATE_LOCK=force`.
 ///
 /// # Panics
 /// Panics with a list of all changes.
-pub(crate) fn check<S: StateMachine>(
+pub(crate) fn check(
     name: &str,
-    bodies: &'static [(&'static str, &'static str)],
-    defaults: Vec<(&'static str, &'static str, String)>,
-    events: Option<EventType>,
-    replies: &[(&str, EventType)],
-    indexes: &[IndexType],
+    own: LockedType,
+    tables: Vec<(&'static str, LockedType)>,
     path: &Path,
 ) {
     let update = match std::env::var("UPDATE_STATE_LOCK").as_deref() {
@@ -63,9 +78,8 @@ pub(crate) fn check<S: StateMachine>(
         Ok("force") => Update::Always,
         Ok(_) | Err(_) => Update::Never,
     };
-    let mut program = describe::<S>(bodies, defaults, events, replies);
-    program.lines.extend(indexes.iter().map(shape::describe_index));
-    if let Err(problem) = compare(name, program, path, update) {
+    let tables = tables.into_iter().map(|(table, locked)| (table, locked.0)).collect();
+    if let Err(problem) = compare(name, Types { own: own.0, tables }, path, update) {
         panic!("{problem}");
     }
 }
@@ -90,7 +104,8 @@ fn denies_unknown_fields<S: StateMachine>() -> bool {
     read.is_err_and(|error| error.to_string().contains("unknown field"))
 }
 
-fn compare(name: &str, mut program: Program, path: &Path, update: Update) -> Result<(), String> {
+fn compare(name: &str, types: impl Into<Types>, path: &Path, update: Update) -> Result<(), String> {
+    let mut types: Types = types.into();
     let shown = path.display();
     let opened = open(path, update != Update::Never)
         .map_err(|error| format!("{shown} cannot be opened: {error}"))?;
@@ -104,19 +119,14 @@ fn compare(name: &str, mut program: Program, path: &Path, update: Update) -> Res
     let mut text = String::new();
     opened.read_to_string(&mut text).map_err(|error| format!("{shown} cannot be read: {error}"))?;
     let mut sections = file::read(&text).map_err(|error| format!("{shown}: {error}"))?;
-    if let Some(locked) = sections.get(name) {
-        program.lines = shape::restore_type_names(program.lines, &locked.current_lines());
-    }
-    let changes = sections.get(name).map(|locked| changes::find_changes(locked, &program));
-    let changes = changes.unwrap_or_default();
+    let changes = types.find_changes(name, &sections);
     let is_unsafe = changes.iter().any(|change| change.verdict == changes::Verdict::Unsafe);
     if update == Update::Always || (update == Update::IfSafe && !is_unsafe) {
-        let section = sections.entry(name.to_owned()).or_default();
-        section.update(program.version, program.lines);
+        types.store(name, &mut sections);
         return write(&mut opened, &text, &file::write(&sections))
             .map_err(|error| format!("{shown} cannot be written: {error}"));
     }
-    let locked = sections.get(name).ok_or_else(unlocked)?;
+    let version = keyspace::locked_version(&sections, name).ok_or_else(unlocked)?;
     if changes.is_empty() {
         return Ok(());
     }
@@ -127,9 +137,8 @@ fn compare(name: &str, mut program: Program, path: &Path, update: Update) -> Res
         ""
     };
     Err(format!(
-        "`{name}` differs from {shown}, which describes version {}:\n\n{}\n\nWhen all changes are \
+        "`{name}` differs from {shown}, which describes version {version}:\n\n{}\n\nWhen all changes are \
          safe, run `UPDATE_STATE_LOCK=1 cargo test`, and commit the file.{way_out}",
-        locked.version,
         listed.join("\n")
     ))
 }

@@ -16,20 +16,20 @@ use consensus_core::{
 
 use super::{
     EventType,
-    changes::{Program, find_changes},
-    file::{self, Section, Sections},
+    file::{self, Sections},
     format::UNTRACED,
-    shape::{Key, Lines, find_reachable_types, restore_type_names},
+    keyspace::Types,
+    shape::{Key, Lines, find_reachable_types},
 };
 use crate::base::sync::lock;
 
-/// The name of the only section.
+/// The name of the section. The tables of a keyspace have further ones.
 const SECTION: &str = "group";
 
 /// The types of a program.
 pub(crate) struct Schema {
     /// `None` if tracing them has panicked in the user's code.
-    program: Option<Program>,
+    types: Option<Types>,
     pub(crate) text: Bytes,
 }
 
@@ -44,39 +44,55 @@ impl Schema {
         replies: &'static [(&'static str, EventType)],
     ) -> Arc<Self> {
         let describe = move || super::describe::<S>(&[], defaults(), events, replies);
-        Self::once(TypeId::of::<S>(), &|| catch_unwind(describe).ok())
+        Self::once(TypeId::of::<S>(), &|| catch_unwind(describe).ok().map(Types::from))
     }
 
-    fn once(state: TypeId, describe: &dyn Fn() -> Option<Program>) -> Arc<Self> {
+    /// Joins the schemas of a partition and its tables, once in a process for each type `K`.
+    pub(crate) fn of_keyspace<K: 'static>(
+        partition: &Self,
+        tables: Vec<(&'static str, Arc<Self>)>,
+    ) -> Arc<Self> {
+        let program_of = |schema: &Self| Some(schema.types.as_ref()?.own.clone());
+        Self::once(TypeId::of::<K>(), &|| {
+            let tables = tables.iter().map(|(name, schema)| Some((*name, program_of(schema)?)));
+            Some(Types { own: program_of(partition)?, tables: tables.collect::<Option<_>>()? })
+        })
+    }
+
+    fn once(state: TypeId, describe: &dyn Fn() -> Option<Types>) -> Arc<Self> {
         static KNOWN: Mutex<BTreeMap<TypeId, Arc<Schema>>> = Mutex::new(BTreeMap::new());
         Arc::clone(lock(&KNOWN).entry(state).or_insert_with(|| Arc::new(Self::new(describe()))))
     }
 
-    pub(super) fn new(program: Option<Program>) -> Self {
+    fn new(types: Option<Types>) -> Self {
         let mut sections = Sections::new();
-        if let Some(program) = &program {
-            let mut section = Section::default();
-            section.update(program.version, program.lines.clone());
-            sections.insert(SECTION.to_owned(), section);
+        if let Some(types) = types.clone() {
+            types.store(SECTION, &mut sections);
         }
-        Self { program, text: file::write_sections(&sections).into() }
+        Self { types, text: file::write_sections(&sections).into() }
     }
 
     /// Compares this program with the schema of a group. An error lists the unsafe changes.
     pub(crate) fn judge(&self, recorded: &[u8]) -> Result<Additions, String> {
         let sections = file::read(&String::from_utf8_lossy(recorded))?;
-        let (Some(mut program), Some(recorded)) = (self.program.clone(), sections.get(SECTION))
-        else {
+        let Some(mut types) = self.types.clone().filter(|_| sections.contains_key(SECTION)) else {
             return Ok(Additions { fields: Vec::new(), may_have_more: true });
         };
-        let former = recorded.current_lines();
-        program.lines = restore_type_names(program.lines, &former);
-        let changes = find_changes(recorded, &program);
+        let changes = types.find_changes(SECTION, &sections);
         let refused = Vec::from_iter(changes.iter().filter(|change| change.stops_node));
-        if refused.is_empty() {
-            return Ok(find_additions(&former, &program.lines));
+        if !refused.is_empty() {
+            return Err(
+                Vec::from_iter(refused.iter().map(|change| change.in_one_line())).join(". ")
+            );
         }
-        Err(Vec::from_iter(refused.iter().map(|change| change.in_one_line())).join(". "))
+        let mut all = Additions::default();
+        for (section, program) in types.by_section(SECTION) {
+            let Some(recorded) = sections.get(&section) else { continue };
+            let added = find_additions(&recorded.current_lines(), &program.lines);
+            all.fields.extend(added.fields);
+            all.may_have_more |= added.may_have_more;
+        }
+        Ok(all)
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) enum End {
     Answered(Result<Vec<Bytes>>),
     /// Another transaction was in the way. This one can be repeated.
     Conflict,
+    /// Other transactions have locked these keys, which the procedure uses. This one can be repeated.
+    Blocked(Vec<Bytes>),
     /// A group's time was later than this node knew. The transaction can be repeated.
     Expired,
     /// Keys have moved from this region, or to one that this node lacks. It can be planned again.
@@ -108,6 +110,8 @@ pub(super) enum Answered {
     Refused(Answer),
     /// Another attempt has claimed the idempotency key.
     Superseded,
+    /// Other transactions have locked these keys, which the procedure uses.
+    Blocked(Vec<Bytes>),
     Nothing,
 }
 
@@ -170,11 +174,13 @@ impl Attempt {
         let timed = plan.branches.iter().enumerate().filter(|(_, branch)| branch.can_share_time());
         let mut times = BTreeMap::from_iter(timed.map(|(at, _)| (at, WallTime::default())));
         let shares_time = times.len() > 1;
-        if !shares_time {
+        // A procedure must not run before the time that an earlier call has seen.
+        let has_procedure = plan.procedure_branch().is_some();
+        if !shares_time && !has_procedure {
             times.clear();
         }
         // A home that prepares is locked as long as any other group, so moving it gains nothing.
-        let may_move_home = is_optimistic && !plan.has_readers() && !shares_time;
+        let may_move_home = is_optimistic && !plan.has_readers() && !shares_time && !has_procedure;
         let busy_group = if may_move_home { coordination.busy_group(&plan) } else { None };
         let expected_key_home = setbacks.key_home.unwrap_or(KeyHome::Own);
         let other_home = match &plan.key_home {
@@ -334,13 +340,14 @@ impl Attempt {
             Answered::Superseded => {
                 self.error.get_or_insert_with(|| describe(&Answer::Superseded));
             }
+            Answered::Blocked(keys) => self.answer(End::Blocked(keys)),
             Answered::Nothing => {}
         }
     }
 
-    /// Returns the branch of the home, if it has calls.
+    /// Returns the branch that the home's commit answers for, if there is one.
     pub(super) fn home_branch(&self) -> Option<usize> {
-        self.plan.branch_of(self.home.info.id)
+        self.plan.procedure_branch().or_else(|| self.plan.branch_of(self.home.info.id))
     }
 
     /// Returns whether the idempotency key belongs to a state outside of the home.

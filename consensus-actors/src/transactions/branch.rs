@@ -18,6 +18,7 @@ use consensus_core::{
 use super::{
     key::{CallersKey, unchanged_scope},
     participant::{BranchInfo, Participant, Vote},
+    procedure::is_procedure,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -63,15 +64,19 @@ pub(super) struct Branch {
     pub(super) calls: Vec<Call>,
     /// The position of each call in the transaction.
     pub(super) positions: Vec<usize>,
+    /// Whether its only call is a procedure. Other calls to the same group have another branch.
+    pub(super) is_procedure: bool,
 }
 
 impl Branch {
     /// Returns whether a call may read the time, in a group that can take another one's. Under PBFT,
     /// no single node may move a group's time.
     pub(super) fn can_share_time(&self) -> bool {
-        let Some(group) = self.group() else { return false };
+        let Some(group) = self.group().filter(|_| !self.is_procedure) else { return false };
         let reads_time = |call: &Call| match call {
-            Call::Command(command) => operation_name(command).is_none_or(group.reads_time),
+            Call::Command(command) => {
+                operation_name(command).is_none_or(group.state.of_call(command).reads_time)
+            }
             Call::Query(_) => false,
         };
         self.calls.iter().any(reads_time)
@@ -144,8 +149,10 @@ impl ScopedKey {
 }
 
 /// A transaction that is ready to run.
+#[derive(Clone)]
 pub(crate) struct Plan {
-    /// The branches, in the order in which they are locked: services by name, then groups by id.
+    /// The branches, in the order in which they are locked: services by name, then groups by id. A
+    /// procedure comes last.
     pub(super) branches: Vec<Branch>,
     /// The home that the calls choose. With an idempotency key, it is the former home.
     pub(super) home: HomeGroup,
@@ -202,7 +209,12 @@ impl Plan {
                 }
                 PlannedCall::Service { name, service, prepare, .. } => {
                     let target = Target::Service { name: name.clone(), service, prepare };
-                    let branch = Branch { target, calls: Vec::new(), positions: vec![position] };
+                    let branch = Branch {
+                        target,
+                        calls: Vec::new(),
+                        positions: vec![position],
+                        is_procedure: false,
+                    };
                     if services.insert(name.clone(), branch).is_some() {
                         return Err(Error::two_branches(&name));
                     }
@@ -242,11 +254,14 @@ impl Plan {
     /// Returns what each branch does if `home` stores the decision. If `locks_reads`, groups that
     /// are only read are locked, too.
     pub(super) fn roles(&self, home: GroupId, is_home_busy: bool, locks_reads: bool) -> Vec<Role> {
-        let locks_reads = locks_reads && self.may_lock_reads;
+        let has_procedure = self.procedure_branch().is_some();
+        // Reads are otherwise checked while the home is prepared, which a procedure never is.
+        let locks_reads = locks_reads && self.may_lock_reads || has_procedure;
         // A home that comes before another locked group is locked in its place, unless it is busy.
         let is_last = (home == self.home.info.id || is_home_busy) && !locks_reads;
         let role = |branch: &Branch| match branch.group() {
             None => Role::Service,
+            Some(_) if branch.is_procedure => Role::Procedure,
             Some(_) if branch.only_reads() && !locks_reads => Role::Reader,
             Some(info) if info.id == home && is_last => Role::Home,
             Some(_) => Role::Group,
@@ -331,16 +346,19 @@ pub(super) fn add_call(
     call: Call,
     position: usize,
 ) {
+    let is_procedure = is_procedure(&info, &call);
     // A service has no id, and so comes before all groups.
-    let id_of = |branch: &Branch| branch.group().map(|group| group.id);
-    match branches.binary_search_by_key(&Some(info.id), id_of) {
+    let place_of = |branch: &Branch| (branch.is_procedure, branch.group().map(|group| group.id));
+    match branches.binary_search_by_key(&(is_procedure, Some(info.id)), place_of) {
         Ok(at) => {
             branches[at].calls.push(call);
             branches[at].positions.push(position);
         }
         Err(at) => {
             let target = Target::Group { info, sink };
-            branches.insert(at, Branch { target, calls: vec![call], positions: vec![position] });
+            let branch =
+                Branch { target, calls: vec![call], positions: vec![position], is_procedure };
+            branches.insert(at, branch);
         }
     }
 }
@@ -359,7 +377,8 @@ fn check_limits(branches: &[Branch]) -> Result {
         );
         Err(Error::new(Code::TooLarge, message))
     };
-    let changing = branches.iter().filter(|branch| !branch.only_reads()).count();
+    let locks_reads = branches.last().is_some_and(|branch| branch.is_procedure);
+    let changing = branches.iter().filter(|branch| locks_reads || !branch.only_reads()).count();
     if changing > PARTICIPANTS_MAX {
         return too_many("participants that change", changing, PARTICIPANTS_MAX);
     }

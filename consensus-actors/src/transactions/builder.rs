@@ -10,6 +10,7 @@ use super::{
     atomic_commit::CommitProtocol,
     branch::{Plan, PlannedCall},
     key::{CallersKey, two_scopes, unchanged_scope},
+    procedure::{find_procedure, key_of_procedure, run_alone},
     service::ServiceBranch,
     services::TransactionServices,
 };
@@ -22,12 +23,17 @@ use crate::{
     },
     group::calls::step_keys,
     group::calls::{
-        call::{Call, InTransaction, Reads},
+        call::{Call, InTransaction, Procedure, Reads},
         encoding::{check_size, decode, idempotency_key, operation},
         node_request::{NodeRequest, RemoteCall, Scope},
         pending_call::CallSink,
     },
-    replicated::{KeyedState, TypedClient, client::Client, family::Family},
+    replicated::{
+        KeyedState, TypedClient,
+        client::Client,
+        family::Family,
+        keyspace::{Keyspace, Partition},
+    },
 };
 
 /// The timeout of transactions without a hosted group, unless they have their own.
@@ -157,6 +163,13 @@ impl<S: KeyedState> Family<S> {
     }
 }
 
+impl<P: Partition> Keyspace<P> {
+    /// Begins a transaction. Its calls may also go to other groups and families of this node.
+    pub fn transaction(&self) -> Transaction {
+        self.partitions().transaction()
+    }
+}
+
 impl<R: DeserializeOwned, K: InTransaction<R>> Part for One<R, K> {
     type Output = K::Output;
 
@@ -267,6 +280,20 @@ impl<T> Transaction<T> {
         self.with(calls.into_iter().map(planned))
     }
 
+    /// Ends the transaction with a procedure. Its `#[arg(replies)]` gets the replies of all earlier
+    /// calls, which must not go to its own partition. If it returns an `Err`, the transaction is
+    /// aborted.
+    ///
+    /// The idempotency [key](Self::key) belongs to the partition, so it needs no scope. Without
+    /// earlier calls, this costs no more than calling the procedure.
+    pub fn then<R, K>(self, procedure: Call<R, Procedure<K>>) -> Transaction<T::Longer>
+    where
+        T: Append<One<R, K>>,
+        K: InTransaction<R>,
+    {
+        self.with([planned(procedure)])
+    }
+
     /// Adds a branch of a service, such as a database.
     pub fn branch<R>(self, branch: ServiceBranch<R>) -> Transaction<T::Longer>
     where
@@ -351,7 +378,8 @@ impl<T> Transaction<T> {
     }
 
     /// Makes this the transaction of a workflow's run. It gets an idempotency key that belongs to
-    /// the first state that it changes, and `mark` as a last call whose reply is not returned.
+    /// its procedure or else to the first state that it changes, and `mark` as a last call whose reply
+    /// is not returned.
     #[cfg(feature = "workflows")]
     pub(crate) fn for_run(mut self, key: &str, mark: Call<()>) -> Result<Self> {
         if self.key.is_some() || self.scope.is_some() {
@@ -361,7 +389,9 @@ impl<T> Transaction<T> {
         }
         let calls = self.calls.as_mut().map_err(|error| error.clone())?;
         calls.push(planned(mark)?);
-        if let Some(PlannedCall::Group { sink, .. }) = calls.iter().find(|call| call.is_command()) {
+        let procedure = calls.iter().find(|call| call.is_procedure());
+        let owner = procedure.or_else(|| calls.iter().find(|call| call.is_command()));
+        if let Some(PlannedCall::Group { sink, .. }) = owner {
             self.scope = Some(NamedScope { state: Arc::clone(sink), is_transitional: false });
         }
         Ok(self.key(key))
@@ -454,7 +484,7 @@ async fn run_in_step(
 pub(crate) async fn run(
     home: Home,
     calls: Vec<PlannedCall>,
-    key: Option<CallersKey>,
+    mut key: Option<CallersKey>,
     timeout: Option<Duration>,
 ) -> Result<Vec<Bytes>> {
     let home = match home {
@@ -474,6 +504,15 @@ pub(crate) async fn run(
     if home.remote().is_some() {
         return remote_call(home, calls, key, timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX))?
             .await;
+    }
+    if let Some(position) = find_procedure(&calls)? {
+        key = key.map(|key| key_of_procedure(key, position)).transpose()?;
+        // A plain call would let the guard of a step keep changes beside its rejection.
+        if let [PlannedCall::Group { sink, ask }] = &calls[..]
+            && !step_keys::is_in_step()
+        {
+            return run_alone(&*home, Arc::clone(sink), ask.clone(), key, timeout).await;
+        }
     }
     let plan = Arc::new(Plan::new(calls, key, home)?);
     let services = plan.home.info.services();

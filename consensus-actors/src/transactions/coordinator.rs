@@ -181,7 +181,7 @@ impl Coordination {
     async fn commit(self: &Rc<Self>, work: Work, deadline: Instant) -> Replies {
         match work {
             Work::WithHome { plan, first_routes } => {
-                self.repeat(&plan, first_routes, deadline).await
+                self.repeat(plan, first_routes, deadline).await
             }
             Work::WithoutGroup { protocol, calls, fence } => {
                 let services = Arc::clone(&self.services);
@@ -193,7 +193,7 @@ impl Coordination {
     /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
     async fn repeat(
         self: &Rc<Self>,
-        plan: &Arc<Plan>,
+        mut plan: Arc<Plan>,
         mut first_routes: Option<Arc<Plan>>,
         deadline: Instant,
     ) -> Result<Vec<Bytes>> {
@@ -250,12 +250,16 @@ impl Coordination {
                     call.join(&self.services, earlier, deadline).await?;
                 }
                 End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
+                End::Blocked(keys) if Instant::now() < deadline => {
+                    plan = Arc::new(plan.holding(&keys));
+                    setbacks.on_conflict();
+                }
                 End::Expired if Instant::now() < deadline => setbacks.on_expiry(began.elapsed()),
                 End::Expired => {
                     let message = "the transaction took longer than its timeout; allow more time";
                     return Err(Error::new(Code::Deadline, message));
                 }
-                End::Conflict => break,
+                End::Conflict | End::Blocked(_) => break,
             }
         }
         let message = "until the deadline, other transactions had locked or changed what this one \

@@ -14,6 +14,7 @@ mod key_users;
 pub(crate) mod panic_guard;
 pub(crate) mod participant;
 mod peer_requests;
+mod procedure;
 mod recovery;
 pub(crate) mod remote;
 mod replies;

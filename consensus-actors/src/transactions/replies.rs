@@ -35,6 +35,17 @@ impl Replies {
         rmp_serde::to_vec(&replies).unwrap_or_default().into()
     }
 
+    /// Returns the first `count` replies as a list in MessagePack.
+    pub(super) fn as_list(&self, count: usize) -> Bytes {
+        const LIST_WITH_LONG_LENGTH: u8 = 0xdd;
+        let mut list = vec![LIST_WITH_LONG_LENGTH];
+        list.extend((count as u32).to_be_bytes());
+        for reply in &self.0[..count] {
+            list.extend_from_slice(reply.as_ref().expect("all earlier calls have voted"));
+        }
+        list.into()
+    }
+
     /// Returns the replies of an earlier transaction with the same calls: those of the home, and
     /// the [encoded](Self::encoded) others.
     pub(super) fn repeated(&self, home: Vec<Bytes>, others: &[u8]) -> Result<Vec<Bytes>> {

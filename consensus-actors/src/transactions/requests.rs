@@ -8,8 +8,8 @@ use consensus_core::{
     client::Ask,
     internal::KeyTask,
     transaction::{
-        Answer, Call, Decision, Event, Participant as ParticipantId, Role, TransactionCommand,
-        TransactionQuery, Vote,
+        Answer, Call, Decision, Event, Participant as ParticipantId, ProcedureInput, Role,
+        TransactionCommand, TransactionQuery, Vote,
     },
 };
 use futures_util::FutureExt;
@@ -19,6 +19,7 @@ use super::{
     attempt::{Answered, Attempt, Received},
     branch::{Branch, HomeGroup, Plan, Target},
     participant::{self, BranchInfo},
+    procedure::check_input,
     replies,
     services::{ask, ask_with_age, send},
 };
@@ -135,7 +136,15 @@ impl Attempt {
 
     /// Asks the home to commit.
     pub(super) fn commit(&mut self) {
-        let home = self.home_branch().filter(|at| self.roles.get(*at) == Some(&Role::Home));
+        let procedure = match self.input_of_procedure().transpose() {
+            Ok(input) => input,
+            Err(error) => {
+                let no = (Event::Decided(Vote::No), None, Answered::Failed(error));
+                return self.request(std::future::ready(no));
+            }
+        };
+        let runs_in_commit = |at: &usize| matches!(self.roles[*at], Role::Home | Role::Procedure);
+        let home = self.home_branch().filter(runs_in_commit);
         let is_prepared = self.coordinator.prepares_home();
         let branch = home.and_then(|at| self.plan.branches.get(at));
         let calls = if is_prepared { None } else { branch.map(|branch| branch.calls.clone()) };
@@ -146,8 +155,9 @@ impl Attempt {
         let participants: Vec<ParticipantId> =
             changed.map(|(_, branch)| branch.participant()).collect();
         // Replies that do not fit into the entry are not kept for a repeat.
-        let fits =
-            |replies: &Bytes| check_size(replies.len() + branch.map_or(0, Branch::bytes)).is_ok();
+        let input_bytes = procedure.as_ref().map_or(0, |input| input.replies.len());
+        let call_bytes = branch.map_or(0, Branch::bytes) + input_bytes;
+        let fits = |replies: &Bytes| check_size(replies.len() + call_bytes).is_ok();
         let replies = self.plan.has_key().then(|| self.replies.encoded()).filter(fits);
         let task = if self.is_scope_apart() {
             Some(KeyTask::KeepReplies)
@@ -163,27 +173,18 @@ impl Attempt {
             calls: calls.unwrap_or_default(),
             participants,
             replies: replies.unwrap_or_default(),
+            procedure,
         };
         let answer = self.send_commit(command, task);
-        self.request(async move {
-            match answer.await {
-                Ok(Answer::Accepted { replies }) => {
-                    // A branch that was prepared before has its replies already.
-                    let replies = Answered::Replies(replies, Index::ZERO);
-                    let replies = if positions.is_empty() { Answered::Nothing } else { replies };
-                    (Event::Decided(Vote::Yes), None, replies)
-                }
-                Ok(Answer::Locked { .. }) => {
-                    (Event::Decided(Vote::Conflict), None, Answered::Nothing)
-                }
-                Ok(Answer::Expired) => (Event::Decided(Vote::Expired), None, Answered::Nothing),
-                Ok(answer) => (Event::Decided(Vote::No), None, reason_for_no(answer, &positions)),
-                Err(error) if error.outcome() == Outcome::NotApplied => {
-                    (Event::Decided(Vote::No), None, Answered::Failed(error))
-                }
-                Err(_) => (Event::Decided(Vote::Lost), None, Answered::Nothing),
-            }
-        });
+        self.request(answer.map(move |answer| decision(answer, &positions)));
+    }
+
+    /// Returns what the procedure gets from the earlier calls, if there is a procedure.
+    fn input_of_procedure(&self) -> Option<Result<ProcedureInput>> {
+        let branch = &self.plan.branches[self.plan.procedure_branch()?];
+        let replies = self.replies.as_list(branch.positions[0]);
+        let not_before = self.times.values().copied().max().unwrap_or_default();
+        Some(check_input(branch, &replies).map(|()| ProcedureInput { replies, not_before }))
     }
 
     /// Sends the entry that commits. For a singleton, it first checks that no later run has begun.
@@ -305,6 +306,22 @@ fn vote(plan: &Plan, at: usize, answer: Result<(Answer, Index)>) -> Received {
         Err(error) => (Vote::Lost, Answered::Failed(error.of_aborted_transaction())),
     };
     (Event::Voted(at, vote), Some(at), answered)
+}
+
+/// Converts the home's answer to the commit. `positions` are those of the calls in that entry.
+fn decision(answer: Result<Answer>, positions: &[usize]) -> Received {
+    let (vote, answered) = match answer {
+        // A branch that was prepared before has its replies already.
+        Ok(Answer::Accepted { .. }) if positions.is_empty() => (Vote::Yes, Answered::Nothing),
+        Ok(Answer::Accepted { replies }) => (Vote::Yes, Answered::Replies(replies, Index::ZERO)),
+        Ok(Answer::Locked { .. }) => (Vote::Conflict, Answered::Nothing),
+        Ok(Answer::Blocked { keys }) => (Vote::Conflict, Answered::Blocked(keys)),
+        Ok(Answer::Expired) => (Vote::Expired, Answered::Nothing),
+        Ok(answer) => (Vote::No, reason_for_no(answer, positions)),
+        Err(error) if error.outcome() == Outcome::NotApplied => (Vote::No, Answered::Failed(error)),
+        Err(_) => (Vote::Lost, Answered::Nothing),
+    };
+    (Event::Decided(vote), None, answered)
 }
 
 fn reason_for_no(answer: Answer, positions: &[usize]) -> Answered {

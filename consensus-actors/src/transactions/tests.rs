@@ -97,6 +97,7 @@ impl Scene {
             calls: self.put(&self.bob),
             participants: vec![Participant::Group(GroupId::named(ALICE))],
             replies: bytes::Bytes::new(),
+            procedure: None,
         };
         let answer = self.send(BOB, commit).await;
         assert!(matches!(answer, Answer::Accepted { .. }), "{answer:?}");

@@ -18,7 +18,7 @@ use crate::{nodes::founder, ports::free_address};
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// Repeats an operator's request until the answer has a text.
-pub(super) fn operate(node: &Node, path: &str, wanted: &str) {
+pub(crate) fn operate(node: &Node, path: &str, wanted: &str) {
     let is_done = |attempt: u64| {
         std::thread::sleep(std::time::Duration::from_millis(50 * attempt.min(1)));
         let mut socket = TcpStream::connect(node.http().unwrap()).unwrap();

@@ -8,6 +8,7 @@ mod effects;
 mod families;
 mod indexes;
 mod monitoring;
+pub(crate) mod partitions;
 mod protocols;
 mod releases;
 mod sagas;

@@ -123,33 +123,36 @@ impl<W> Client<W> {
         let rank = call.place.rank;
         let earlier = mem::take(&mut call.earlier_callers);
         let batch = call.command();
-        let deadline = call.deadline.expect("a batch has callers");
-        let terms = Terms { created_at: call.created_at, deadline, sender: call.sender };
+        let terms = call.terms();
         self.earlier_callers -= earlier.len();
-        let mut callers = earlier.into_iter().chain(self.remove_call(id));
-        let before = out.len();
-        let finish = |(result, caller)| ClientEffect::Finish { call: id, caller, result };
-        match result {
-            Ok(Answered { reply, index }) => {
-                let answered = |reply| Answered { reply: copy_reply(reply), index };
-                let results = BatchReplies::new(&reply)
-                    .map(|result| result.map(answered).map_err(CallError::Rejected));
-                out.extend(results.zip(&mut callers).map(finish));
+        let callers = earlier.into_iter().chain(self.remove_call(id));
+        let mut replies = result.as_ref().ok().map(|answered| BatchReplies::new(&answered.reply));
+        let commands = Batch::in_command(&batch).expect("the call was made of a batch").with_keys();
+        for ((position, (key, command)), caller) in commands.enumerate().zip(callers) {
+            let own_result = match &result {
+                Ok(Answered { index, .. }) => {
+                    replies.as_mut().and_then(Iterator::next).map(|reply| {
+                        let reply = copy_reply(reply.map_err(CallError::Rejected)?);
+                        Ok(Answered { reply, index: *index })
+                    })
+                }
+                // The reason may concern only one of the commands.
+                Err(
+                    CallError::Rejected(Rejection::Malformed | Rejection::OutOfTurn)
+                    | CallError::Refused(SubmitError::Forbidden | SubmitError::TooManyKeys { .. }),
+                ) => None,
+                Err(error) => Some(Err(error.clone())),
+            };
+            let own_ask = || ask(key.map(|key| batch.slice_ref(key)), batch.slice_ref(command));
+            match own_result {
+                Some(Err(CallError::Rejected(Rejection::Deferred))) => {
+                    self.start_deferred(own_ask(), caller, terms);
+                }
+                Some(result) => out.push(ClientEffect::Finish { call: id, caller, result }),
+                None => {
+                    self.start(Call::new(own_ask(), caller, terms), Some(rank.in_batch(position)));
+                }
             }
-            // The reason may concern only one of the commands.
-            Err(
-                CallError::Rejected(Rejection::Malformed | Rejection::OutOfTurn)
-                | CallError::Refused(SubmitError::Forbidden | SubmitError::TooManyKeys { .. }),
-            ) => {}
-            Err(error) => out.extend(std::iter::repeat(Err(error)).zip(&mut callers).map(finish)),
-        }
-        let Some(next) = callers.next() else { return };
-        let commands = Batch::in_command(&batch).expect("the call was made of a batch");
-        let rest = commands.with_keys().enumerate().skip(out.len() - before);
-        for ((position, (key, command)), caller) in rest.zip([next].into_iter().chain(callers)) {
-            let ask = ask(key.map(|key| batch.slice_ref(key)), batch.slice_ref(command));
-            let call = Call::new(ask, caller, terms);
-            self.start(call, Some(rank.in_batch(position)));
         }
     }
 }

@@ -174,6 +174,12 @@ impl<W> Call<W> {
         }
     }
 
+    /// Returns the terms of a caller's call.
+    pub(super) fn terms(&self) -> Terms {
+        let deadline = self.deadline.expect("the call of a caller has a deadline");
+        Terms { created_at: self.created_at, deadline, sender: self.sender }
+    }
+
     /// Returns whether it is a command that still needs a number in the session.
     pub(super) fn needs_session(&self) -> bool {
         self.identity.is_none() && matches!(self.ask, Some(Ask::Command(_)))

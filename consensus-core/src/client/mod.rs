@@ -15,6 +15,7 @@ mod admin;
 mod batching;
 mod call;
 mod call_table;
+mod deferral;
 mod effect;
 mod error;
 mod leader_discovery;
@@ -422,6 +423,9 @@ impl<W> Client<W> {
         call.open.remove(attempt);
         if rejection == Rejection::OutOfTurn {
             return self.on_out_of_turn(id);
+        }
+        if rejection == Rejection::Deferred {
+            return self.on_deferred(id);
         }
         // Some calls are sent again. The client's own call is repeated until a session is open. A
         // request beyond the session's window may fit later, if an earlier attempt of the same

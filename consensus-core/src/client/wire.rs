@@ -243,6 +243,8 @@ impl Encode for Response {
                 Rejection::Busy => 30,
                 Rejection::OutOfTurn => 31,
                 Rejection::Quarantined => 40,
+                Rejection::Deferred => 41,
+                Rejection::TooManyKeys => 42,
             }),
         }
     }
@@ -282,6 +284,8 @@ impl Decode for Response {
             30 => rejected(Rejection::Busy),
             31 => rejected(Rejection::OutOfTurn),
             40 => rejected(Rejection::Quarantined),
+            41 => rejected(Rejection::Deferred),
+            42 => rejected(Rejection::TooManyKeys),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

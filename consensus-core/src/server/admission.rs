@@ -64,8 +64,8 @@ impl<C, R> Server<C, R> {
         check_keys(command)?;
         self.replica.check_not_internal(command).map_err(Refusal::Internal)?;
         if GroupCommand::is_encoded_in(command)
-            && !self.replica.state_type().effects.is_deletable
-            && EffectCommand::key_deleted_by(command).is_some()
+            && let Some(key) = EffectCommand::key_deleted_by(command)
+            && !self.replica.state_type().of_key(&key).effects.is_deletable
         {
             return Err(Refusal::NotDeletable);
         }
@@ -131,7 +131,11 @@ impl<C, R> Server<C, R> {
         is_from_sink: bool,
     ) -> Result<(), SubmitError> {
         let replica = self.replica();
-        if !replica.versions().has_transactions() && is_transaction(entry) {
+        let lacks_transactions = !replica.versions().has_transactions() && is_transaction(entry);
+        let lacks_keyspaces = !replica.versions().has_keyspaces()
+            && replica.state_type().keyspace.is_some()
+            && GroupCommand::may_use_state(entry);
+        if lacks_transactions || lacks_keyspaces {
             // The group is new, and is raised soon.
             return Err(SubmitError::NotLeader { leader: None });
         }

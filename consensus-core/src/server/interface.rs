@@ -203,6 +203,13 @@ pub trait NodeView {
     /// Returns the hosted group with this name, or the group of a family that has this key.
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId>;
 
+    /// Returns the table that a name means, if it is one of a keyspace. The name of the keyspace itself
+    /// means the empty table.
+    fn table_named(&self, name: &str) -> Option<&'static str> {
+        let _ = name;
+        None
+    }
+
     /// Returns how many calls of a sink may run at once; `None` if the node has no such sink yet.
     fn sink_concurrency(&self, name: &str) -> Option<usize> {
         let _ = name;

@@ -15,7 +15,7 @@ use crate::{
     },
     contract::process::{Submission, Ticket},
     state::{
-        replica::{AnyReplica, Commands, Rejection},
+        replica::{AnyReplica, Commands, EnvelopeRef, Rejection},
         transaction::{
             Action, Admission, Answer, LockQueue, Parts, Recovery, TransactionId,
             reservations::{RESERVATIONS_MAX, Reservation},
@@ -97,7 +97,8 @@ impl Locks {
         }
         // The replicas end a batch at a locked command.
         let single = commands.filter(|commands| commands.batched().is_none());
-        let parts = single.and_then(|command| command.first_parts(true));
+        let of_procedure = || replica.parts_of_deferred(&EnvelopeRef::command(&entry.command)?);
+        let parts = single.and_then(|command| of_procedure().or_else(|| command.first_parts(true)));
         self.queue.admit_parts(replica, parts, entry, now)
     }
 

@@ -24,6 +24,7 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::{ENTRY_LIMIT, EffectCommand, Item, Kind, Spans},
+        keyspace::stored_key,
         replica::AnyReplica,
         request::split_key,
         spans::{Routes, Span},
@@ -104,6 +105,8 @@ struct Recipient {
     in_flight: Vec<InFlight>,
     /// The limit of a sink for those, once the node has that sink.
     sink_concurrency: Option<usize>,
+    /// The table that the name means, if the recipient is in a keyspace.
+    table: Option<&'static str>,
 }
 
 /// A delivery that has no answer yet.
@@ -329,11 +332,16 @@ impl Recipient {
         if message.kind() == Kind::SinkMessage {
             return Some(QueueId::Key(message.key().to_vec()));
         }
-        let key = split_key(message.value()).map(|(key, _)| key);
-        let group = now.node.find_group(name, key.map(String::from_utf8_lossy).as_deref())?;
+        let key = split_key(message.value()).map(|(key, _)| String::from_utf8_lossy(key));
+        let group = now.node.find_group(name, key.as_deref())?;
+        self.table = now.node.table_named(name);
+        let key = match self.table {
+            Some(table) => key.map(|key| stored_key(table, &key).into()),
+            None => key,
+        };
         let routes = self.routes.entry(group).or_insert_with(|| now.node.routes(group));
         if let Some(Routes { layout, owners }) = routes.as_deref()
-            && let Some(key) = key
+            && let Some(key) = key.as_deref().map(str::as_bytes)
         {
             let region = owners.of_key(*layout, key).group();
             return Some(QueueId::Group(region, owners.span_of(*layout, key)));
@@ -378,8 +386,14 @@ impl Recipient {
         // An operator may have dropped a message.
         let kept =
             queue.messages.iter().filter(|message| is_in_outbox(replica, message.revision()));
-        let messages = ENTRY_LIMIT.take(&mut kept.take(count));
+        let mut messages = ENTRY_LIMIT.take(&mut kept.take(count));
         let last = messages.last()?.clone();
+        if let Some(table) = self.table.filter(|_| last.kind() == Kind::Message) {
+            for message in &mut messages {
+                let key = stored_key(table, &String::from_utf8_lossy(message.receiver()));
+                *message = message.with_receiver(&key);
+            }
+        }
         let receiver = match queue_id {
             QueueId::Group(group, receivers) => {
                 let senders = replica.ownership().and_then(|ownership| ownership.span.clone());

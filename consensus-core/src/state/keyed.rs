@@ -66,8 +66,13 @@ impl<S> Default for Keyed<S> {
 }
 
 impl<S> Keyed<S> {
-    fn of_states(states: BTreeMap<String, S>) -> Self {
+    pub(super) fn of_states(states: BTreeMap<String, S>) -> Self {
         Self { states, last: None, indexes: LazyIndexes::default() }
+    }
+
+    /// Adds a state to a family whose indexes are never built.
+    pub(super) fn insert(&mut self, key: String, state: S) {
+        self.states.insert(key, state);
     }
 
     /// Returns the states by their keys.
@@ -90,6 +95,7 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     const EFFECTS: Options = S::EFFECTS;
     const INDEX_DEFINITIONS: &'static [Definition] = S::INDEX_DEFINITIONS;
     const IS_INTERNAL: bool = S::IS_INTERNAL;
+    const IS_PARTITION: bool = S::IS_PARTITION;
     const ATOMIC_COMMANDS: &'static [&'static str] = S::ATOMIC_COMMANDS;
 
     fn delete_state(&mut self, key: &str) {
@@ -238,6 +244,10 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
 
     fn is_transactional(command: &str) -> bool {
         S::is_transactional(command)
+    }
+
+    fn check_replies(procedure: &str, replies: &[u8]) -> Result<(), String> {
+        S::check_replies(procedure, replies)
     }
 
     fn reads_time(command: &str) -> bool {

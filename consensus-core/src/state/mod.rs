@@ -74,6 +74,9 @@ mod restore_error;
 // A state machine behind a trait object.
 pub(crate) mod any_state;
 
+// Several families in the same groups, and procedures.
+pub(crate) mod keyspace;
+
 // Which keys a group owns, and how they move to another.
 pub mod spans;
 

@@ -55,6 +55,12 @@ crate::base::bug_switch::mutants! {
     /// A sink's reply is applied although its message has left the outbox.
     ReplyAppliedAgain = "reply-applied-again", "whole_nodes_show_known_bugs",
         "only one reply to a message counts";
+    /// A procedure or a query of a partition uses states that a transaction has locked.
+    ProcedureIgnoresLocks = "procedure-ignores-locks", "whole_nodes_show_known_bugs",
+        "procedures and transactions are strictly serializable";
+    /// Only the partition of a procedure is noted as changed, and not the states that it writes.
+    ProcedureWritesUnnoted = "procedure-writes-unnoted", "whole_nodes_show_known_bugs",
+        "a hand-over carries the writes of a procedure";
     /// Replicas compare their states only at the next interval after a converting update.
     UpdateNotCompared = "update-not-compared", "whole_nodes_show_known_bugs",
         "replicas compare their states right after a converting update";

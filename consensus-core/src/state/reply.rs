@@ -88,6 +88,13 @@ pub enum Rejection {
     /// it. It has changed nothing.
     #[error("the call is quarantined, because it has ended or blocked nodes")]
     Quarantined,
+    /// A transaction has locked a state that the procedure uses. It has changed nothing. The client
+    /// sends it again as a new request, so no caller gets this rejection.
+    #[error("a transaction has locked what the procedure uses")]
+    Deferred,
+    /// The procedure or the query has used too many keys. It has changed nothing.
+    #[error("the call has used more keys than one call may")]
+    TooManyKeys,
 }
 
 impl Rejection {
@@ -109,6 +116,8 @@ impl Rejection {
             | Self::Moved
             | Self::OutOfTurn
             | Self::Quarantined
+            | Self::Deferred
+            | Self::TooManyKeys
             | Self::Locked => Outcome::NotApplied,
         }
     }
@@ -201,6 +210,8 @@ impl Rejection {
             Self::Busy => 15,
             Self::OutOfTurn => 16,
             Self::Quarantined => 17,
+            Self::Deferred => 18,
+            Self::TooManyKeys => 19,
         }
     }
 
@@ -223,6 +234,8 @@ impl Rejection {
             15 => Self::Busy,
             16 => Self::OutOfTurn,
             17 => Self::Quarantined,
+            18 => Self::Deferred,
+            19 => Self::TooManyKeys,
             _ => return None,
         })
     }

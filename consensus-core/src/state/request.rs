@@ -12,13 +12,16 @@ pub(crate) const MARK: u8 = 0xc1;
 /// The maximum length of the key of a new state. With each byte escaped, it still fits into a URL.
 pub const STATE_KEY_BYTES_MAX: usize = 16 << 10;
 
+/// A query that every table of a keyspace answers with the same bytes. It only locks its key.
+pub(crate) const HOLD: &[u8] = &[0xc0];
+
 /// Encodes a [`ForKey`] whose operation is encoded already.
 pub(crate) fn with_key(key: &str, operation: &[u8]) -> Vec<u8> {
     [&[0x92][..], &to_compact(key), operation].concat()
 }
 
 /// Returns an operation without the key that [`ForKey`] adds. Other bytes are returned unchanged.
-pub(crate) fn without_key(encoded: &[u8]) -> &[u8] {
+pub fn without_key(encoded: &[u8]) -> &[u8] {
     split_key(encoded).map_or(encoded, |(_, operation)| operation)
 }
 
@@ -68,6 +71,13 @@ pub enum Call {
     Command(Bytes),
     /// A query.
     Query(Bytes),
+}
+
+impl Call {
+    /// Returns a call that only locks a stored key of a keyspace.
+    pub fn hold(key: &str) -> Self {
+        Self::Query(with_key(key, HOLD).into())
+    }
 }
 
 impl Encode for Call {

@@ -144,6 +144,11 @@ impl RowTable {
         Self { rows: Arc::clone(&self.rows), prefix: self.full_key(&number.to_be_bytes()) }
     }
 
+    /// Returns the same table. Unlike a clone, it sees later changes.
+    pub(crate) fn share(&self) -> Self {
+        Self { rows: Arc::clone(&self.rows), prefix: self.prefix.clone() }
+    }
+
     pub(crate) fn rows(&self) -> &Arc<dyn Rows> {
         &self.rows
     }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, io::Read, marker::PhantomData};
 
+use bytes::Bytes;
 use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 /// The reason why an encoded state cannot be decoded as the requested type.
 pub use rmp_serde::decode::Error as StateError;
@@ -9,7 +10,12 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::state::mutant::Mutant;
 use crate::{
-    base::{bug_switch::Bugs, interface::Interface, msgpack::read_stream, time::WallTime},
+    base::{
+        bug_switch::Bugs,
+        interface::Interface,
+        msgpack::{read_stream, read_value},
+        time::WallTime,
+    },
     contract::{log::Index, process::GroupId, read::ReadLevel},
     state::{
         dot::{Dot, Writer},
@@ -239,6 +245,13 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         false
     }
 
+    /// Checks that a procedure can read all parts of the encoded replies of earlier calls.
+    #[doc(hidden)]
+    fn check_replies(procedure: &str, replies: &[u8]) -> Result<(), String> {
+        let _ = (procedure, replies);
+        Ok(())
+    }
+
     /// Returns whether the command with this name may use the time of its [`Cx`]; every command by
     /// default. A transaction takes further steps to give such commands of several groups one time.
     fn reads_time(command: &str) -> bool {
@@ -260,6 +273,10 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     /// Whether this is a state of the framework, whose commands run no code of the user.
     #[doc(hidden)]
     const IS_INTERNAL: bool = false;
+
+    /// Whether this is a struct of tables, whose commands are procedures.
+    #[doc(hidden)]
+    const IS_PARTITION: bool = false;
 
     /// What the macros know about the effects of the commands.
     #[doc(hidden)]
@@ -392,6 +409,8 @@ pub struct Cx<S = ()> {
     pub(super) failure: Option<Failure>,
     pub(super) rerun: Option<Box<Rerun>>,
     pub(super) secret: Option<Secret>,
+    /// For a procedure that ends a transaction: the list of the earlier calls' replies.
+    pub(super) replies: Option<Bytes>,
     pub(super) bugs: Bugs<Mutant>,
     state: PhantomData<fn() -> S>,
 }
@@ -482,6 +501,52 @@ impl<S> Cx<S> {
         })
     }
 
+    /// Runs a command that takes a `Cx<Self>`. Its effects end up in this context, also if it panics.
+    #[doc(hidden)]
+    pub fn typed<T, R>(&mut self, command: impl FnOnce(&mut Cx<T>) -> R) -> R {
+        struct Guard<'a, T>(Cx<T>, &'a mut Collected);
+
+        impl<T> Drop for Guard<'_, T> {
+            fn drop(&mut self) {
+                std::mem::swap(&mut self.0.collected, self.1);
+            }
+        }
+        command(&mut Guard(self.take_typed(), &mut self.collected).0)
+    }
+
+    /// Does what [`Self::typed`] does, for another state that a procedure changes.
+    pub(crate) fn for_state<T, R>(&mut self, key: &str, change: impl FnOnce(&mut Cx<T>) -> R) -> R {
+        let own_key = std::mem::replace(&mut self.collected.key, key.to_owned());
+        let result = self.typed(change);
+        self.collected.key = own_key;
+        result
+    }
+
+    pub(crate) fn take_typed<T>(&mut self) -> Cx<T> {
+        let Self { group, index, now, version, last_dot, is_eventual, has_removed, .. } = *self;
+        let collected = Collected { is_used: true, ..std::mem::take(&mut self.collected) };
+        Cx {
+            group,
+            index,
+            now,
+            version,
+            last_dot,
+            is_eventual,
+            has_removed,
+            collected,
+            rng: None,
+            is_typed: true,
+            is_undone_by_caller: false,
+            undo: Undo::Never,
+            failure: None,
+            rerun: None,
+            secret: self.secret,
+            replies: None,
+            bugs: self.bugs,
+            state: PhantomData,
+        }
+    }
+
     /// Raises the group's counter. Before the group has one, the index stands in for it.
     pub(crate) fn next_number(&mut self) -> u64 {
         self.collected.counter = self.collected.counter.map(|counter| counter + 1);
@@ -510,6 +575,7 @@ impl Cx {
             failure: None,
             rerun: None,
             secret: None,
+            replies: None,
             bugs: Bugs::default(),
             state: PhantomData,
         }
@@ -522,41 +588,11 @@ impl Cx {
         self
     }
 
-    /// Runs a command that takes a `Cx<Self>`. Its effects end up in this context, also if it panics.
+    /// Returns the replies of the earlier calls in a procedure's transaction.
     #[doc(hidden)]
-    pub fn typed<S, R>(&mut self, command: impl FnOnce(&mut Cx<S>) -> R) -> R {
-        struct Guard<'a, S>(Cx<S>, &'a mut Collected);
-
-        impl<S> Drop for Guard<'_, S> {
-            fn drop(&mut self) {
-                std::mem::swap(&mut self.0.collected, self.1);
-            }
-        }
-        command(&mut Guard(self.take_typed(), &mut self.collected).0)
-    }
-
-    pub(crate) fn take_typed<S>(&mut self) -> Cx<S> {
-        let Self { group, index, now, version, last_dot, is_eventual, has_removed, .. } = *self;
-        let collected = Collected { is_used: true, ..std::mem::take(&mut self.collected) };
-        Cx {
-            group,
-            index,
-            now,
-            version,
-            last_dot,
-            is_eventual,
-            has_removed,
-            collected,
-            rng: None,
-            is_typed: true,
-            is_undone_by_caller: false,
-            undo: Undo::Never,
-            failure: None,
-            rerun: None,
-            secret: self.secret,
-            bugs: self.bugs,
-            state: PhantomData,
-        }
+    pub fn replies<T: DeserializeOwned>(&self) -> Vec<T> {
+        let read = |replies| read_value(replies).expect("`check_replies` has accepted them");
+        self.replies.as_deref().map(read).unwrap_or_default()
     }
 
     /// Returns the context for a command of an eventual group, whose writer has used `last_dot`.

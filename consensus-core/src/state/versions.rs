@@ -103,6 +103,11 @@ impl Versions {
         self.framework >= 9
     }
 
+    /// Returns whether the group can be one of a keyspace.
+    pub fn has_keyspaces(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns whether the group can fail a call that ends its replicas, and has a quarantine.
     pub fn has_quarantine(self) -> bool {
         self.framework >= 9

@@ -342,6 +342,7 @@ fn an_emptied_group_keeps_its_decisions() {
             calls: Vec::new(),
             participants,
             replies: Bytes::new(),
+            procedure: None,
         },
     );
     pair.finish();
@@ -364,6 +365,7 @@ fn only_a_commit_in_order_waits_for_frozen_keys() {
             calls: vec![Call::Command(command("c", Add(1)))],
             participants: Vec::new(),
             replies: Bytes::new(),
+            procedure: None,
         };
         assert_eq!(pair.apply(0, commit.to_request()), Err(rejection));
     }

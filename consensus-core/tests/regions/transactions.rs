@@ -106,6 +106,7 @@ impl User {
                         calls: own.clone().unwrap_or_default(),
                         participants: groups.iter().copied().map(Participant::Group).collect(),
                         replies: Default::default(),
+                        procedure: None,
                     };
                     Event::Decided(vote(&self.enter(home, commit).await))
                 }

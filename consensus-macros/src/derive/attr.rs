@@ -29,6 +29,8 @@ pub(crate) struct Options {
     pub(crate) lock: Option<LitStr>,
     /// The path of `consensus_actors`, if the attribute gives one.
     pub(crate) krate: Option<Path>,
+    /// Whether the type derives `Partition`.
+    pub(crate) is_partition: bool,
 }
 
 /// The known options of both derives. One type may have both derives, and they read the same
@@ -153,6 +155,11 @@ pub(crate) fn refuse(attributes: &[Attribute], errors: &mut Errors) {
     for attribute in ours(attributes) {
         errors.at(attribute, "`#[replica(..)]` goes on the type or on a field, not on a variant");
     }
+}
+
+/// Returns the names of the options among `attributes`, whether they are valid or not.
+pub(crate) fn option_names(attributes: &[Attribute]) -> Vec<Ident> {
+    entries(attributes, &mut Errors::default()).into_iter().map(|entry| entry.key).collect()
 }
 
 fn entries(attributes: &[Attribute], errors: &mut Errors) -> Vec<Entry> {

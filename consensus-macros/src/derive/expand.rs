@@ -13,10 +13,6 @@ use crate::{crate_path, names, simulate, tokens, warning};
 pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     let private = crate_path::private(input.options.krate.as_ref());
     let ident = &input.item.ident;
-    let name = match &input.options.name {
-        Some(name) => name.value(),
-        None => names::snake_case(&ident.unraw().to_string()),
-    };
     let (_, types, _) = input.item.generics.split_for_impl();
     let state = quote!(#ident #types);
     // The bound has the span of the type's name, where the compiler then reports a missing block.
@@ -29,7 +25,7 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
         .is_empty()
         .then(|| tokens::at(ident.span(), &quote!(#state: #private::Commands)));
     let checks = checks(input, checked, has_commands, &private);
-    let declared = state::declared(input, &name, &private);
+    let declared = state::declared(input, &stable_name(input), &private);
     let effects = super::effects::traits(input, &private);
     let keyed = state::keyed(input, &private);
     let parameters = deterministic_parameters(input, checked, &private);
@@ -37,7 +33,8 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     let simulation = (input.options.simulate.is_some() && is_one_type)
         .then(|| simulate::test_of_state(ident, input.options.is_eventual(), &private));
     let lock = if is_one_type { input.options.lock.as_ref() } else { None };
-    let lock = lock.map(|file| state::lock(ident, file, &private));
+    let check_lock = quote!(<#ident as #private::Commands>::check_lock);
+    let lock = lock.map(|file| state::lock(ident, file, &check_lock));
     quote! {
         #declared
         #keyed
@@ -46,6 +43,14 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
         #checks
         #simulation
         #lock
+    }
+}
+
+/// Returns the name under which groups know the type.
+pub(super) fn stable_name(input: &Input<'_>) -> String {
+    match &input.options.name {
+        Some(name) => name.value(),
+        None => names::snake_case(&input.item.ident.unraw().to_string()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `#[derive(Replicated)]`, `#[derive(Deterministic)]` and `#[derive(Mergeable)]`.
+//! The derive macros: `Replicated`, `Partition`, `Deterministic` and `Mergeable`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -13,6 +13,7 @@ mod effects;
 mod expand;
 mod fields;
 mod merge;
+mod partition;
 mod state;
 mod trust;
 mod valid;
@@ -39,24 +40,33 @@ pub(crate) fn deterministic(item: TokenStream) -> TokenStream {
 
 /// Derives `Mergeable`.
 pub(crate) fn mergeable(item: TokenStream) -> TokenStream {
+    with_errors(item, |item, errors| Some(merge::mergeable(&Input::read(item, errors)?, errors)))
+}
+
+/// Derives `Partition`.
+pub(crate) fn partition(item: TokenStream) -> TokenStream {
+    with_errors(item, partition::expand)
+}
+
+/// Returns the code that `expand` generates for a type, followed by the errors that it reports.
+fn with_errors(
+    item: TokenStream,
+    expand: impl FnOnce(&DeriveInput, &mut Errors) -> Option<TokenStream>,
+) -> TokenStream {
     let item: DeriveInput = match syn::parse2(item) {
         Ok(item) => item,
         Err(error) => return error.into_compile_error(),
     };
     let mut errors = Errors::default();
-    let code = Input::read(&item, &mut errors).map(|input| merge::mergeable(&input, &mut errors));
+    let code = expand(&item, &mut errors);
     let errors = errors.into_tokens();
     quote!(#code #errors)
 }
 
 fn derive(item: TokenStream, derive: Derive) -> TokenStream {
-    let item: DeriveInput = match syn::parse2(item) {
-        Ok(item) => item,
-        Err(error) => return error.into_compile_error(),
-    };
-    let mut errors = Errors::default();
-    let code = Input::read(&item, &mut errors).map(|input| {
-        let checked = valid::check(&input, derive, &mut errors);
+    with_errors(item, |item, errors| {
+        let input = Input::read(item, errors)?;
+        let checked = valid::check(&input, derive, errors);
         // Code is generated even if there are errors, so that uses of the type cause no further
         // errors.
         let code = match derive {
@@ -65,9 +75,7 @@ fn derive(item: TokenStream, derive: Derive) -> TokenStream {
         };
         let warnings = expand::warnings(&input);
         let is_merged = derive == Derive::Replicated && input.options.is_mergeable();
-        let merge = is_merged.then(|| merge::state(&input, &mut errors));
-        quote!(#code #merge #warnings)
-    });
-    let errors = errors.into_tokens();
-    quote!(#code #errors)
+        let merge = is_merged.then(|| merge::state(&input, errors));
+        Some(quote!(#code #merge #warnings))
+    })
 }

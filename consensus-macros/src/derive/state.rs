@@ -30,6 +30,11 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             };
         }
     });
+    let is_partition = input.options.is_partition.then(|| {
+        quote!(
+            const IS_PARTITION: bool = true;
+        )
+    });
     let trusted = input.fields.iter().enumerate().find(|(_, field)| field.options.trusted);
     let trusted = trusted.map(|(at, field)| {
         let name = field.ident.map_or_else(|| at.to_string(), Ident::to_string);
@@ -66,6 +71,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             const FORM: u32 = #form;
             const FIELDS: &'static [&'static str] = &[#(#names),*];
             const IS_KEYED: bool = #is_keyed;
+            #is_partition
             #integer_keys
             #trusted
             #merge
@@ -179,15 +185,15 @@ fn with_defaults(input: &Input<'_>, optional: &[Optional<'_>]) -> Generics {
     generics
 }
 
-/// Returns the test that compares the commands and the state with the lock file.
-pub(crate) fn lock(state: &Ident, file: &LitStr, private: &TokenStream) -> TokenStream {
+/// Returns the test that calls the function `check` with the path of the lock file.
+pub(crate) fn lock(state: &Ident, file: &LitStr, check: &TokenStream) -> TokenStream {
     let name = format_ident!("{}_is_locked", names::snake_case(&state.unraw().to_string()));
     quote! {
         #[cfg(test)]
         #[::core::prelude::v1::test]
         fn #name() {
             let folder = ::std::path::Path::new(::core::env!("CARGO_MANIFEST_DIR"));
-            <#state as #private::Commands>::check_lock(folder.join(#file));
+            #check(folder.join(#file));
         }
     }
 }

@@ -60,6 +60,8 @@ pub(crate) struct Operation<'a> {
     pub(crate) name: String,
     /// The arguments without `cx`.
     pub(crate) arguments: Vec<Argument<'a>>,
+    /// The parameter of a procedure that takes the replies of earlier calls, if there is one.
+    pub(crate) replies: Option<Replies<'a>>,
     /// Whether the last parameter is `cx: &mut Cx`.
     pub(crate) takes_cx: bool,
     /// The type of the reply, with `Self` replaced.
@@ -138,6 +140,14 @@ pub(crate) struct Argument<'a> {
     /// Whether it is marked `#[arg(default)]`: it may be missing, and is not encoded while it has
     /// its default.
     pub(crate) default: bool,
+}
+
+/// A parameter marked `#[arg(replies)]`. It is no field of the message.
+pub(crate) struct Replies<'a> {
+    /// The number of arguments before it.
+    pub(crate) position: usize,
+    /// Its type as written.
+    pub(crate) written: &'a Type,
 }
 
 /// Returns `ty` without invisible delimiters and parentheses around it.

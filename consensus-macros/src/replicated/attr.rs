@@ -1,4 +1,4 @@
-//! The options of `#[replicated]`, `#[command]`, `#[query]` and `#[arg]`.
+//! The options of `#[replicated]`, `#[command]`, `#[procedure]`, `#[query]` and `#[arg]`.
 
 use proc_macro2::TokenStream;
 use syn::{
@@ -58,7 +58,7 @@ impl Options {
     }
 }
 
-/// `#[command]` or `#[query]` on a method.
+/// `#[command]`, `#[procedure]` or `#[query]` on a method.
 #[derive(Clone)]
 pub(crate) struct Mark<'a> {
     /// Whether it is a command or a query.
@@ -75,6 +75,8 @@ pub(crate) struct Mark<'a> {
     pub(crate) since: Option<LitInt>,
     /// Whether the command can be part of a transaction.
     pub(crate) transactional: bool,
+    /// Whether the command is a procedure.
+    pub(crate) is_procedure: bool,
     /// Whether only timers and messages may call the command.
     pub(crate) internal: bool,
     /// Whether only the program itself may call the method.
@@ -94,6 +96,7 @@ impl<'a> Mark<'a> {
     }
 
     fn parse(attribute: &'a Attribute, kind: Kind, errors: &mut Errors) -> Self {
+        let is_procedure = crate_path::own_name(attribute).is_some_and(|name| name == "procedure");
         let mut mark = Self {
             kind,
             attribute,
@@ -101,25 +104,33 @@ impl<'a> Mark<'a> {
             trusted: false,
             read: None,
             since: None,
-            transactional: false,
+            transactional: is_procedure,
+            is_procedure,
             internal: false,
             program_only: false,
             checks_first: false,
             atomic_since: None,
         };
-        let tokens = match &attribute.meta {
-            Meta::Path(_) => return mark,
-            Meta::List(list) => list.tokens.clone(),
+        match &attribute.meta {
+            Meta::Path(_) => {}
+            Meta::List(list) => mark.read_options(list.tokens.clone(), errors),
             Meta::NameValue(_) => {
                 let noun = kind.noun();
                 errors.at(
                     attribute,
                     format_args!("options go in parentheses: `#[{noun}(name = \"..\")]`"),
                 );
-                return mark;
             }
-        };
+        }
+        mark
+    }
+
+    fn read_options(&mut self, tokens: TokenStream, errors: &mut Errors) {
+        let kind = self.kind;
         let known: &[&str] = match kind {
+            Kind::Command if self.is_procedure => {
+                &["name", "since", "trust", "internal", "program_only"]
+            }
             Kind::Command => {
                 &["name", "since", "trust", "tx", "internal", "checks_first", "program_only"]
             }
@@ -127,41 +138,45 @@ impl<'a> Mark<'a> {
         };
         for entry in Entry::parse_all(tokens, errors) {
             match (&*entry.key.to_string(), kind) {
-                ("name", _) => mark.name = errors.take(entry.string()),
-                ("program_only", _) => mark.program_only = errors.take(entry.flag()).is_some(),
+                ("tx" | "checks_first" | "atomic", _) if self.is_procedure => errors.at_with_help(
+                    &entry.key,
+                    "every procedure is atomic, and can end a transaction",
+                    "remove the option",
+                ),
+                ("name", _) => self.name = errors.take(entry.string()),
+                ("program_only", _) => self.program_only = errors.take(entry.flag()).is_some(),
                 ("trust", Kind::Command) => {
-                    mark.trusted = true;
+                    self.trusted = true;
                     errors.take(entry.reason());
                 }
                 ("since", Kind::Command) => {
                     let since = entry.version().and_then(|_| entry.number());
-                    mark.since = errors.take(since);
+                    self.since = errors.take(since);
                 }
-                ("tx", Kind::Command) => mark.transactional = errors.take(entry.flag()).is_some(),
-                ("internal", Kind::Command) => mark.internal = errors.take(entry.flag()).is_some(),
+                ("tx", Kind::Command) => self.transactional = errors.take(entry.flag()).is_some(),
+                ("internal", Kind::Command) => self.internal = errors.take(entry.flag()).is_some(),
                 ("checks_first", Kind::Command) => {
-                    mark.checks_first = errors.take(entry.flag()).is_some()
+                    self.checks_first = errors.take(entry.flag()).is_some()
                 }
-                ("atomic", Kind::Command) => mark.atomic_since = atomic_since(&entry, errors),
+                ("atomic", Kind::Command) => self.atomic_since = atomic_since(&entry, errors),
                 ("tx", Kind::Query) => errors.at_with_help(
                     &entry.key,
                     "`tx` is an option of commands: every query can be part of a transaction",
                     "remove `tx`",
                 ),
-                ("read", Kind::Query) => mark.read = Level::parse(&entry, errors),
+                ("read", Kind::Query) => self.read = Level::parse(&entry, errors),
                 ("key" | "retired", Kind::Command) | ("since" | "retired", Kind::Query) => {
                     errors.push(entry.planned(known));
                 }
                 _ => errors.push(entry.unknown(known)),
             }
         }
-        if let Some(name) = &mark.name
+        if let Some(name) = &self.name
             && let Some(problem) = names::wire_problem(&name.value())
         {
             errors.at(name, problem);
-            mark.name = None;
+            self.name = None;
         }
-        mark
     }
 }
 
@@ -186,16 +201,25 @@ fn atomic_since(atomic: &Entry, errors: &mut Errors) -> Option<LitInt> {
 /// Returns whether an attribute marks a command or a query, if it is one of the two.
 fn kind(attribute: &Attribute) -> Option<Kind> {
     match crate_path::own_name(attribute)?.as_str() {
-        "command" => Some(Kind::Command),
+        "command" | "procedure" => Some(Kind::Command),
         "query" => Some(Kind::Query),
         _ => None,
     }
 }
 
-/// Returns whether an argument is marked `#[arg(default)]`, so that it may be missing.
-pub(crate) fn is_default(attributes: &[Attribute], errors: &mut Errors) -> bool {
-    const KNOWN: [&str; 1] = ["default"];
-    let mut default = false;
+/// The options in `#[arg(..)]`.
+#[derive(Default)]
+pub(crate) struct ArgumentOptions {
+    /// Whether the argument may be missing.
+    pub(crate) default: bool,
+    /// Whether it takes the replies of the earlier calls in a procedure's transaction.
+    pub(crate) replies: bool,
+}
+
+/// Reads the options of an argument.
+pub(crate) fn argument_options(attributes: &[Attribute], errors: &mut Errors) -> ArgumentOptions {
+    const KNOWN: [&str; 2] = ["default", "replies"];
+    let mut options = ArgumentOptions::default();
     for attribute in attributes {
         if attribute.path().is_ident("cfg") || attribute.path().is_ident("cfg_attr") {
             let help = "write two methods, each with its own `#[cfg]`";
@@ -211,13 +235,15 @@ pub(crate) fn is_default(attributes: &[Attribute], errors: &mut Errors) -> bool 
         let Some(list) = errors.take(attribute.meta.require_list()) else { continue };
         for entry in Entry::parse_all(list.tokens.clone(), errors) {
             if entry.key == "default" {
-                default |= errors.take(entry.flag()).is_some();
+                options.default |= errors.take(entry.flag()).is_some();
+            } else if entry.key == "replies" {
+                options.replies |= errors.take(entry.flag()).is_some();
             } else {
                 errors.push(entry.unknown(&KNOWN));
             }
         }
     }
-    default
+    options
 }
 
 /// Returns the block without the attributes of this macro.

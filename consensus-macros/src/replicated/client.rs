@@ -148,8 +148,8 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     };
     let (send, call) = match kind {
         Kind::Command if operation.mark.transactional => {
-            let marker = transactions::marker(operation);
-            (quote!(transactional), quote!(#private::Call<#reply, #private::#marker>))
+            let marker = transactions::marker(operation, private);
+            (quote!(transactional), quote!(#private::Call<#reply, #marker>))
         }
         Kind::Command => (quote!(command), quote!(#private::Call<#reply>)),
         Kind::Query => (quote!(query), quote!(#private::Call<#reply, #private::Reads>)),

@@ -101,9 +101,19 @@ impl<'a> Context<'a> {
         let state = &self.state;
         let method = operation.method();
         let fields = operation.arguments.iter().map(|argument| argument.ident);
+        let mut arguments = Vec::from_iter(fields.map(|field| quote!(message.#field)));
+        if let Some(replies) = &operation.replies {
+            arguments.insert(replies.position, quote!(__replies));
+        }
         let cx = operation.takes_cx.then(|| quote!(cx));
-        let call = quote!(<#state>::#method(#receiver, #(message.#fields,)* #cx));
-        if operation.has_effects() { quote!(cx.typed::<#state, _>(|cx| #call)) } else { call }
+        let mut call = quote!(<#state>::#method(#receiver, #(#arguments,)* #cx));
+        if operation.has_effects() {
+            call = quote!(cx.typed::<#state, _>(|cx| #call));
+        }
+        if operation.replies.is_some() {
+            call = quote!({ let __replies = cx.replies(); #call });
+        }
+        call
     }
 
     /// Returns the type of a marker field that uses the type parameters, if there are any.

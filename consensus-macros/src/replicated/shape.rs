@@ -7,8 +7,9 @@ use syn::{
 };
 
 use super::{
-    ast::{self, Argument, Kind},
-    attr, types,
+    ast::{self, Argument, Kind, Replies},
+    attr::{self, ArgumentOptions, Mark},
+    types,
 };
 use crate::{error::Errors, tokens};
 
@@ -109,24 +110,34 @@ fn shape(receiver: &Receiver) -> Shape {
     if mutable { Shape::Exclusive } else { Shape::Shared }
 }
 
-/// Reads the arguments. Also returns whether the last parameter is `cx`.
-pub(crate) fn arguments<'a>(
+/// The parameters of a method after its receiver.
+#[derive(Default)]
+pub(crate) struct Parameters<'a> {
+    /// Those that callers give.
+    pub(crate) arguments: Vec<Argument<'a>>,
+    /// The parameter marked `#[arg(replies)]`, if there is one.
+    pub(crate) replies: Option<Replies<'a>>,
+    /// Whether the last parameter is `cx`.
+    pub(crate) takes_cx: bool,
+}
+
+/// Reads and checks the parameters.
+pub(crate) fn parameters<'a>(
     function: &'a ImplItemFn,
-    kind: Kind,
+    mark: &Mark<'_>,
     state: &TokenStream,
     errors: &mut Errors,
-) -> (Vec<Argument<'a>>, bool) {
+) -> Parameters<'a> {
     let typed = function.sig.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(argument) => Some(argument),
         FnArg::Receiver(_) => None,
     });
     let typed: Vec<&PatType> = typed.collect();
-    let mut arguments = Vec::new();
-    let mut takes_cx = false;
+    let mut parameters = Parameters::default();
     for (at, argument) in typed.iter().enumerate() {
         if ast::is_context(&argument.ty) {
-            context(argument, kind, at + 1 == typed.len(), errors);
-            takes_cx = true;
+            context(argument, mark, at + 1 == typed.len(), errors);
+            parameters.takes_cx = true;
             continue;
         }
         let ident = plain_name(&argument.pat, errors);
@@ -136,23 +147,30 @@ pub(crate) fn arguments<'a>(
             continue;
         }
         types::argument(&argument.ty, errors);
-        let default = attr::is_default(&argument.attrs, errors);
-        if let Some(ident) = ident {
+        let ArgumentOptions { default, replies } = attr::argument_options(&argument.attrs, errors);
+        if replies {
+            let found = Replies { position: parameters.arguments.len(), written: &argument.ty };
+            if parameters.replies.replace(found).is_some() || !mark.is_procedure {
+                errors.at(&argument.pat, "`#[arg(replies)]` goes on one argument of a procedure");
+            }
+        } else if let Some(ident) = ident {
             let kind = tokens::without_self(&argument.ty.to_token_stream(), state);
-            arguments.push(Argument { ident, written: &argument.ty, kind, default });
+            parameters.arguments.push(Argument { ident, written: &argument.ty, kind, default });
         }
     }
-    (arguments, takes_cx)
+    parameters
 }
 
-fn context(argument: &PatType, kind: Kind, last: bool, errors: &mut Errors) {
+fn context(argument: &PatType, mark: &Mark<'_>, last: bool, errors: &mut Errors) {
     let by_mut = match ast::peel(&argument.ty) {
         Type::Reference(reference) => reference.mutability.is_some(),
         _ => false,
     };
-    if kind == Kind::Query {
+    if mark.kind == Kind::Query {
         let help = "pass the time or the random number as an argument, or make it `#[command]`";
         errors.at_with_help(argument, "a query has no `cx`: it has no entry in the log", help);
+    } else if mark.is_procedure && !tokens::text(&argument.ty).contains('<') {
+        errors.at(&argument.ty, "a procedure takes its context as `cx: &mut Cx<Self>`");
     } else if !by_mut {
         errors.at(&argument.ty, "the context is passed as `cx: &mut Cx`");
     } else if !last {

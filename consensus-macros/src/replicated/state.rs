@@ -24,6 +24,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let program_only = program_only(context);
     let merge = merge_checks(context);
     let since = since_checks(context);
+    let (procedures, procedure_check) = procedures(context).unzip();
     let bodies = bodies(context);
     let defaults = defaults(context);
     let indexes = index::descriptions(context);
@@ -35,6 +36,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
         impl #generics #private::Commands for #state #clause {
             type Client = #client #types;
             const BODIES: &'static [(&'static str, &'static str)] = #bodies;
+            #procedures
             #defaults
         }
 
@@ -59,7 +61,25 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
 
         #since
         #merge
+        #procedure_check
     }
+}
+
+/// If the block has procedures, returns the constant that lists them, and code that compiles only
+/// for a partition.
+fn procedures(context: &Context<'_>) -> Option<(TokenStream, TokenStream)> {
+    let operations = context.block.operations.iter();
+    let procedures = Vec::from_iter(operations.filter(|operation| operation.mark.is_procedure));
+    let first = procedures.first()?;
+    let names = procedures.iter().map(|procedure| procedure.conditional_name());
+    let declared = declared(context);
+    let check = quote_spanned! {located(first.method().span())=>
+        const _: () = ::core::assert!(
+            #declared::IS_PARTITION,
+            "only a type with `#[derive(Partition)]` has procedures: write `#[command]`"
+        );
+    };
+    Some((quote!(const PROCEDURES: &'static [&'static str] = &[#(#names),*];), check))
 }
 
 /// Returns the path of the `Declared` implementation, which the derive generates. It has the span
@@ -174,6 +194,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             const VERSION: u32 = #declared::VERSION;
             const FORM: u32 = #declared::FORM;
             const FIELDS: &'static [&'static str] = #declared::FIELDS;
+            const IS_PARTITION: bool = #declared::IS_PARTITION;
             const EFFECTS: #private::effects::Options = #effects;
             #atomic
 
@@ -342,8 +363,10 @@ fn bodies(context: &Context<'_>) -> TokenStream {
         let cfgs = operation.cfgs();
         let name = &operation.name;
         // The two kinds of context give different random numbers.
-        let body = tokens::text(&operation.function.block)
+        let mut body = tokens::text(&operation.function.block)
             + if operation.has_effects() { "Cx<Self>" } else { "" };
+        // The lock file has no other line for the type of this parameter.
+        body.extend(operation.replies.iter().map(|replies| tokens::text(replies.written)));
         let body = format!("{:016x}", digest(&body));
         quote!(#(#cfgs)* (#name, #body))
     });

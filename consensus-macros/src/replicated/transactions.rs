@@ -1,7 +1,7 @@
 //! The generated code for `#[command(tx)]`: which commands can be part of a transaction, and which
 //! replies refuse it.
 
-use proc_macro2::{Ident, Span, TokenStream, TokenTree};
+use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::{FnArg, Pat, ReturnType, spanned::Spanned};
 
@@ -9,7 +9,7 @@ use super::{
     ast::{self, Kind, Operation},
     context::Context,
 };
-use crate::tokens::located;
+use crate::tokens::{self, located};
 
 /// Returns the methods of `StateMachine` about transactions, if there is a `#[command(tx)]`.
 pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
@@ -23,7 +23,10 @@ pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
     }
     let timed = context.block.of(Kind::Command).filter(|operation| may_read_time(operation));
     let timed = timed.map(Operation::conditional_name);
+    let check_replies = check_replies(context);
     Some(quote! {
+        #check_replies
+
         fn is_transactional(command: &str) -> bool {
             match command {
                 #(#names => true,)*
@@ -43,6 +46,30 @@ pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
             match reply {
                 #(#refusals)*
                 _ => false,
+            }
+        }
+    })
+}
+
+/// Returns the method that checks the replies for each `#[arg(replies)]`, if there is one.
+fn check_replies(context: &Context<'_>) -> Option<TokenStream> {
+    let Context { private, state, .. } = context;
+    let arms = Vec::from_iter(context.block.operations.iter().filter_map(|operation| {
+        let name = operation.conditional_name();
+        let list = context.moved(operation.replies.as_ref()?.written);
+        let list = tokens::without_self(&list, state);
+        Some(quote!(#name => #private::read_wholly::<#list>(replies).map(::core::mem::drop),))
+    }));
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn check_replies(
+                procedure: &str,
+                replies: &[u8],
+            ) -> ::core::result::Result<(), ::std::string::String> {
+                match procedure {
+                    #(#arms)*
+                    _ => ::core::result::Result::Ok(()),
+                }
             }
         }
     })
@@ -96,10 +123,13 @@ fn refusal(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     quote!(#(#cfgs)* #replies::#message(reply) => #refuses,)
 }
 
-/// Returns the marker of the call of a `#[command(tx)]`.
-pub(crate) fn marker(operation: &Operation<'_>) -> Ident {
-    let marker = if returns_result(operation) { "MayRefuse" } else { "Transacts" };
-    Ident::new(marker, Span::call_site())
+/// Returns the marker of the call of a `#[command(tx)]` or a procedure.
+pub(crate) fn marker(operation: &Operation<'_>, private: &TokenStream) -> TokenStream {
+    let marker = match returns_result(operation) {
+        true => quote!(#private::MayRefuse),
+        false => quote!(#private::Transacts),
+    };
+    if operation.mark.is_procedure { quote!(#private::Procedure<#marker>) } else { marker }
 }
 
 /// Returns whether the type of the reply is written as `Result`.

@@ -8,7 +8,9 @@ use super::{
     ast::{self, Block, Kind, Operation},
     attr::Mark,
     index::Index,
-    scan, shape, types,
+    scan,
+    shape::{self, Parameters},
+    types,
 };
 use crate::{error::Errors, names, tokens};
 
@@ -126,11 +128,13 @@ fn operation<'a>(
     let kind = mark.kind;
     shape::modifiers(function, kind, errors);
     shape::receiver(function, kind, errors);
-    let (arguments, takes_cx) = shape::arguments(function, kind, state, errors);
+    let Parameters { arguments, replies, takes_cx } =
+        shape::parameters(function, mark, state, errors);
     let scanned = kind == Kind::Command && !mark.trusted;
     if scanned {
-        for argument in &arguments {
-            types::signature(argument.written, errors);
+        let given = arguments.iter().map(|argument| argument.written);
+        for written in given.chain(replies.as_ref().map(|replies| replies.written)) {
+            types::signature(written, errors);
         }
     }
     if let ReturnType::Type(_, ty) = &function.sig.output {
@@ -155,6 +159,7 @@ fn operation<'a>(
         message,
         name,
         arguments,
+        replies,
         takes_cx,
         reply,
         mark: mark.clone(),

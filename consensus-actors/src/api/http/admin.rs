@@ -62,12 +62,8 @@ pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
     split_off.retain(|group, region| {
         is_split_off(group) && family_of(group) == Some(name) && region.is_routed()
     });
-    root_names(node, name).into_iter().chain(split_off.into_keys()).collect()
-}
-
-fn root_names(node: &Shared, name: &str) -> Vec<String> {
-    let groups = node.groups.family_size(name).unwrap_or(0);
-    first_groups(name, groups).collect()
+    let roots = first_groups(name, node.groups.family_size(name).unwrap_or(0));
+    roots.chain(split_off.into_keys()).collect()
 }
 
 /// Returns the groups of a family, or the group of this name.
@@ -87,7 +83,16 @@ pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Grou
             format!("{name:?} is a region; name the family {family:?}"),
         ));
     }
-    root_names(node, name).iter().map(|name| node.catalog.group(name)).collect()
+    node.catalog.roots(name)
+}
+
+/// Does the same for a request about stored states, which the partitions of a keyspace are not.
+pub(super) fn roots_with_states(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Group>>> {
+    let groups = roots(node, name)?;
+    if groups[0].table() == Some("") {
+        return Err(node.catalog.first_group(name)?.kind.without_table(name));
+    }
+    Ok(groups)
 }
 
 /// Answers with the result of a group, or with those of a family under `groups`.

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Request,
-    admin::roots,
+    admin::roots_with_states,
     deadline,
     scan::{apply_range, refuse_others},
 };
@@ -24,11 +24,15 @@ use crate::{
 pub(super) async fn export(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [name, ..], .. } = &request;
     let Page { items, next } = read_page(&request).await?;
-    let kind = node.catalog.group_or_family(name)?.kind;
+    let group = node.catalog.group_or_family(name)?;
+    // The forms of a table's states count in the versions of its keyspace.
+    let kind = node.catalog.group(&group.name)?.kind;
     let (finished, lines) = oneshot::channel::<Result<Vec<String>>>();
     // The conversion runs the user's code, and a deeply nested state needs a large stack.
     node.surroundings.platform.run_blocking(Box::new(move || {
-        let lines = items.into_iter().map(|(key, state)| kind.export_line(key.as_deref(), state));
+        let lines = items.into_iter().map(|(key, state)| {
+            kind.export_line(key.as_deref().map(|key| group.stored_key(key)).as_deref(), state)
+        });
         finished.send(lines.collect()).ok();
     }));
     let lines = lines.await.map_err(|_| Error::stopping(Outcome::NotApplied))??;
@@ -39,7 +43,7 @@ pub(super) async fn export(request: Request) -> Result<HttpResponse> {
 
 async fn read_page(request: &Request) -> Result<Page<(Option<String>, ExportedState)>> {
     let Request { node, path: [name, ..], .. } = request;
-    let groups = roots(node, name)?;
+    let groups = roots_with_states(node, name)?;
     let parameters = request.parameters()?;
     if !groups[0].kind.has_keys {
         if let Some((parameter, _)) = parameters.first() {

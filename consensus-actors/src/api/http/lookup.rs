@@ -10,7 +10,7 @@ use consensus_core::index::{Order, without_text_end};
 
 use super::{
     Request,
-    admin::roots,
+    admin::roots_with_states,
     deadline, levels,
     scan::{answer_with_page, authorized_query},
 };
@@ -49,7 +49,7 @@ pub(super) async fn count(request: Request) -> Result<HttpResponse> {
 /// Returns the lookup that a request describes, if its caller may make it.
 fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
     let Request { node, path: [family, index, query], .. } = request;
-    let groups = roots(node, family)?;
+    let groups = roots_with_states(node, family)?;
     let index = find_index(family, groups[0].kind.indexes, index)?;
     let sinks = groups.iter().map(|group| session.attach(group.sink())).collect();
     let mut plan = LookupPlan::new(sinks, index.definition);

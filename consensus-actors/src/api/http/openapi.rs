@@ -57,7 +57,12 @@ fn describe_node(node: &Shared) -> Value {
             (family_of(name).filter(|family| node.catalog.is_family(family)).unwrap_or(name), group)
         });
     for (name, group) in by_name.collect::<SortedMap<_, _>>() {
-        document.add_group(name, node.catalog.is_family(name), group);
+        if !group.kind.is_keyspace() {
+            document.add_group(name, node.catalog.is_family(name), group);
+        }
+        for view in &group.views {
+            document.add_group(view.public_name(), true, view);
+        }
     }
     let mut schemas = document.arguments.components;
     schemas.extend(document.replies.components);
@@ -105,7 +110,8 @@ impl Document {
         (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
         let interface = group.kind.state.interface;
         let key = if is_family { "/keys/{key}" } else { "" };
-        let mut listings = vec![Listing::of_scan(name)];
+        let has_states = group.table() != Some("");
+        let mut listings = Vec::from_iter(has_states.then(|| Listing::of_scan(name)));
         listings.extend(group.kind.offered_indexes().map(|index| self.add_index(name, index)));
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]

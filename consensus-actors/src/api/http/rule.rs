@@ -1,5 +1,7 @@
 //! Shows requests that are no calls to the program's rule, and hides keys in reports.
 
+use std::sync::Arc;
+
 use consensus_core::scan::KeyRange;
 
 use super::{
@@ -10,6 +12,7 @@ use crate::{
     answers::{Diagnosis, FamilyStatus, NodeStatus, RegionList},
     base::error::Result,
     config::sharding::family_or_own_name,
+    group::hosted::Group,
     net::access::{Access, Intent, Reach, Role},
     node::access::authorization::{ask_rule, authorize},
 };
@@ -40,14 +43,19 @@ pub(super) fn check(route: &RouteInfo, request: &Request) -> Result {
 
 /// Returns whether the caller may learn any key of a group or family.
 pub(super) fn may_see_keys(request: &Request, name: &str) -> bool {
-    request.caller().role == Role::Operate || check_scan(request, name, String::new()).is_ok()
+    let may_scan = |group: Arc<Group>| check_scan_of(request, &group, String::new()).is_ok();
+    request.caller().role == Role::Operate
+        || request.node.catalog.first_group(name).is_ok_and(may_scan)
 }
 
 /// Checks that the caller may list the keys with a prefix.
 pub(super) fn check_scan(request: &Request, name: &str, prefix: String) -> Result {
-    let group = request.node.catalog.group_or_family(name)?;
+    check_scan_of(request, &*request.node.catalog.group_or_family(name)?, prefix)
+}
+
+fn check_scan_of(request: &Request, group: &Group, prefix: String) -> Result {
     let scan = Intent::query("scan", Reach::of_scan(&KeyRange { prefix, ..KeyRange::default() }));
-    authorize(&request.node, request.caller(), &group, &scan)
+    authorize(&request.node, request.caller(), group, &scan)
 }
 
 /// Removes the boundaries of regions, and the warnings, which name keys.

@@ -4,10 +4,10 @@ use std::{ops::Bound, sync::Arc};
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
-use consensus_core::{Operation, scan::KeyRange};
+use consensus_core::{Operation, internal::without_key, scan::KeyRange};
 use serde::Deserialize;
 
-use super::{Request, admin::roots, calls, deadline, levels, lookup, read_parameters};
+use super::{Request, admin::roots_with_states, calls, deadline, levels, lookup, read_parameters};
 use crate::{
     answers::Keys,
     base::{
@@ -25,9 +25,6 @@ use crate::{
     node::{Shared, access::authorization::authorize},
     replicated::scan::{DELETES_AT_ONCE, EncodedPage, ScanPlan, check_deleted_prefix, partly_done},
 };
-
-/// The bytes before an operation for the empty key.
-const EMPTY_KEY_BYTES: usize = 2;
 
 /// Answers with a page of keys. If the path names a query, each key comes with its reply.
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
@@ -61,7 +58,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
 }
 
 fn roots_of_family(node: &Shared, name: &str) -> Result<Vec<Arc<Group>>> {
-    let groups = roots(node, name)?;
+    let groups = roots_with_states(node, name)?;
     if !groups[0].kind.has_keys {
         let message = format!("{name:?} has a single state, and no keys; name a family");
         return Err(Error::new(Code::InvalidArgument, message));
@@ -120,7 +117,7 @@ pub(super) fn authorized_query(
     let arguments = Arguments::Text(arguments);
     let call = NamedCall { state: Some(""), name, arguments, eventual: Default::default() };
     let (_, ask) = group.query_call(call)?.into_parts();
-    Ok(Some(Bytes::copy_from_slice(&operation(&ask?)[EMPTY_KEY_BYTES..])))
+    Ok(Some(Bytes::copy_from_slice(without_key(operation(&ask?)))))
 }
 
 /// Answers with the keys of a page. With `to_json`, each has the reply of a query.

@@ -10,6 +10,7 @@ use crate::{
     answers::{Argument, Diagnoses, Groups, IndexRow, Interface, Operation, Overview},
     api::findings::{Findings, cluster::Cluster},
     base::error::Result,
+    config::sharding::family_or_own_name,
     node::{
         health::{
             diagnosis, overview,
@@ -158,6 +159,7 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
         r#type: index.value_type.into(),
         doc: index.doc.into(),
     });
+    let keyspace = group.table().map(|_| family_or_own_name(&group.name));
     ok(&Interface {
         name: name.clone(),
         commands: describe(interface.commands, false),
@@ -165,6 +167,12 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
         indexes: indexes.collect(),
         keyed: node.catalog.is_family(&name),
         members: changes::member_roles(group.as_ref()),
-        deadline_ms: node.settings.deadline_of(&name).as_millis() as u64,
+        deadline_ms: node.settings.deadline_of(keyspace.unwrap_or(&name)).as_millis() as u64,
+        keyspace: keyspace.map(str::to_owned),
+        tables: node
+            .catalog
+            .first_group(&name)
+            .map(|all| all.kind.table_families(&name))
+            .unwrap_or_default(),
     })
 }

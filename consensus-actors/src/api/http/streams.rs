@@ -129,7 +129,7 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
     }
     let mut plan = Plan::new(
         groups.iter().map(|group| group.sink()).collect(),
-        Topic::Events(key.map(str::to_owned)),
+        Topic::Events(key.map(|key| groups[0].stored_key(key).into_owned())),
     );
     begin_after(&mut plan, &request.http, parameters.last().map(|(_, cursor)| &**cursor))?;
     let to_json =
@@ -304,8 +304,8 @@ impl EventBody {
                 ("", format!(r#"{{"reply":{reply}{token}}}"#))
             }
             Some(event) => {
-                let origin =
-                    format!(r#""key":{},"time":{}"#, json!(event.key_text()), event.time().0);
+                let key = self.stream.as_ref().map(|stream| stream.key_of(&event));
+                let origin = format!(r#""key":{},"time":{}"#, json!(key), event.time().0);
                 if event.kind() == Kind::Deletion {
                     ("event: deleted\n", format!("{{{origin}}}"))
                 } else {

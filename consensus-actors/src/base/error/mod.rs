@@ -10,7 +10,7 @@ use actix_web::http::StatusCode;
 use bytes::Bytes;
 pub use code::Code;
 use consensus_core::{
-    ChangeError, Outcome, SubmitError,
+    ChangeError, Outcome, PROCEDURE_KEYS_MAX, SubmitError,
     client::CallError,
     replica::{REPLY_BYTES_MAX, Rejection},
 };
@@ -303,6 +303,13 @@ impl Error {
             Rejection::ReplyTooLarge => {
                 let message = format!(
                     "the reply is larger than {REPLY_BYTES_MAX} bytes; request less data at a time"
+                );
+                return (Code::TooLarge, message);
+            }
+            Rejection::TooManyKeys => {
+                let message = format!(
+                    "the call has used more than {PROCEDURE_KEYS_MAX} keys, and has changed nothing; \
+                     do less in one call, and give its scans a `limit`"
                 );
                 return (Code::TooLarge, message);
             }

@@ -132,19 +132,26 @@ pub enum Transacts {}
 #[derive(Debug)]
 pub enum MayRefuse {}
 
+/// Marker for the [`Call`] of a `#[procedure]`, which can end a transaction. `K` is [`MayRefuse`] if
+/// it returns a `Result`, and otherwise [`Transacts`].
+#[derive(Debug)]
+pub struct Procedure<K>(PhantomData<K>);
+
 /// A marker for the [`Call`] of a command.
 pub trait Changes {}
 
 impl Changes for Writes {}
 impl Changes for Transacts {}
 impl Changes for MayRefuse {}
+impl<K> Changes for Procedure<K> {}
 
 /// A marker for a [`Call`] that can be part of a transaction: a query, or a `#[command(tx)]`.
 #[diagnostic::on_unimplemented(
     message = "this command cannot be part of a transaction",
     label = "a plain `#[command]`",
     note = "mark its method `#[command(tx)]`: a transaction then tries it on a copy of the state, \
-    and locks what it uses"
+    and locks what it uses",
+    note = "a `#[procedure]` is the last call of its transaction: add it with `.then(..)`"
 )]
 pub trait InTransaction<R> {
     /// What a committed transaction returns for the call.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_core::client::Ask;
+use consensus_core::{client::Ask, internal::stored_key};
 
 use super::{
     encoding::{check_size, operation},
-    pending_call::{CallSink, PendingCall, RemoteGroup},
+    pending_call::{CallSink, HostedGroupInfo, PendingCall, RemoteGroup},
+    table_sink::check_key_in_table,
 };
-use crate::group::calls::pending_call::HostedGroupInfo;
+use crate::base::error::Error;
 
 /// Adds a key to the calls for one state.
 pub(crate) struct KeySink {
@@ -17,14 +18,22 @@ pub(crate) struct KeySink {
     /// The encoding that precedes each command and query.
     prefix: Vec<u8>,
     key_bytes: usize,
+    /// Why no call may have this key.
+    refusal: Option<Box<Error>>,
 }
 
 impl KeySink {
     pub(crate) fn new(group: Arc<dyn CallSink>, key: &str) -> Self {
+        let Some(table) = group.table() else { return Self::of_stored_key(group, key) };
+        let refusal = check_key_in_table(table, key).err().map(Box::new);
+        Self { refusal, ..Self::of_stored_key(group, &stored_key(table, key)) }
+    }
+
+    fn of_stored_key(group: Arc<dyn CallSink>, key: &str) -> Self {
         // A list of two items: the key, and the operation.
         let mut prefix = vec![0x92];
         rmp_serde::encode::write(&mut prefix, key).expect("a text can be encoded");
-        Self { group, prefix, key_bytes: key.len() }
+        Self { group, prefix, key_bytes: key.len(), refusal: None }
     }
 
     fn with_key(&self, operation: &[u8]) -> Bytes {
@@ -34,6 +43,9 @@ impl KeySink {
 
 impl CallSink for KeySink {
     fn accept(self: Arc<Self>, call: PendingCall) {
+        if let Some(error) = &self.refusal {
+            return call.refuse(Error::clone(error));
+        }
         if let Err(error) = check_size(self.prefix.len() + operation(&call.ask).len()) {
             return call.refuse(error);
         }

@@ -16,4 +16,5 @@ pub(crate) mod session;
 pub(crate) mod simulated;
 pub(crate) mod source;
 pub(crate) mod step_keys;
+pub(crate) mod table_sink;
 pub(crate) mod task_gate;

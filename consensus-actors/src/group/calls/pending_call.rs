@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{CommitToken, GroupId, Outcome, client::Ask, internal::Permit};
+use consensus_core::{
+    CommitToken, GroupId, Outcome, client::Ask, internal::Permit, replica::StateType,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
@@ -138,6 +140,11 @@ pub(crate) trait CallSink: Send + Sync {
         None
     }
 
+    /// Returns the table, if the calls are for one of a keyspace. The partitions have the empty name.
+    fn table(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Returns a request as the group gets it.
     fn address(&self, ask: Ask) -> Ask {
         ask
@@ -198,8 +205,7 @@ pub(crate) struct HostedGroupInfo {
     pub(crate) arbiter: Option<actix::ArbiterHandle>,
     pub(crate) id: GroupId,
     pub(crate) name: Arc<str>,
-    /// Returns whether the command with this name may read the time.
-    pub(crate) reads_time: fn(&str) -> bool,
+    pub(crate) state: &'static StateType,
     /// Whether it has a state for each key.
     pub(crate) has_keys: bool,
     #[cfg(feature = "workflows")]

@@ -143,6 +143,10 @@ impl CallSink for SessionSink {
         self.group.is_eventual()
     }
 
+    fn table(&self) -> Option<&'static str> {
+        self.group.table()
+    }
+
     fn group(&self) -> Option<&HostedGroupInfo> {
         self.stop_tracking().group()
     }

@@ -207,4 +207,8 @@ impl NodeView for ReplicaContext {
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId> {
         self.groups.upgrade()?.id_of(name, key)
     }
+
+    fn table_named(&self, name: &str) -> Option<&'static str> {
+        self.groups.upgrade()?.find_family(name)?.table
+    }
 }

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use consensus_core::replica::Versions;
 use consensus_core::{
     effects::{Item, Start},
+    internal::split_table,
     replica::with_key_of,
     spans::{Span, SpanMap},
 };
@@ -46,7 +47,7 @@ use crate::base::{
 /// What a stream follows in a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Topic {
-    /// The events of a key, or of all keys. Places are revisions.
+    /// The events of a stored key, or of all keys. Places are revisions.
     Events(Option<String>),
     /// The answers to a query. Places are indexes.
     Answers(Bytes),
@@ -115,6 +116,7 @@ impl Plan {
             return Err(cursor::foreign_cursor());
         }
         let mut stream = Subscription {
+            table: groups[0].table().filter(|_| !matches!(topic, Topic::Answers(_))),
             groups,
             topic,
             key,
@@ -190,6 +192,8 @@ pub(crate) struct Subscription {
     groups: Vec<Arc<dyn CallSink>>,
     topic: Topic,
     key: Option<Vec<u8>>,
+    /// In a keyspace: the table whose events are wanted. Its groups have one list for all tables.
+    table: Option<&'static str>,
     readers: Vec<Slot>,
     /// The reader that was polled last. They take turns.
     turn: usize,
@@ -215,6 +219,16 @@ type Successors = std::pin::Pin<Box<dyn Future<Output = Result<Vec<Reader>>> + S
 impl Subscription {
     pub(crate) fn is_watch(&self) -> bool {
         matches!(self.topic, Topic::Answers(_))
+    }
+
+    /// Returns the key of an event's state, as the program knows it.
+    pub(crate) fn key_of(&self, event: &Item) -> String {
+        let stored = event.key_text();
+        if self.table.is_some() { split_table(&stored).1.to_owned() } else { stored.into_owned() }
+    }
+
+    fn is_of_other_table(&self, event: &Item) -> bool {
+        self.table.is_some_and(|table| split_table(&event.key_text()).0 != table)
     }
 
     /// Returns the place after the last item that was returned.
@@ -348,6 +362,9 @@ impl Subscription {
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len();
             while let Poll::Ready(next) = self.poll_reader(cx) {
+                if matches!(&next, Ok(Some(event)) if self.is_of_other_table(event)) {
+                    continue;
+                }
                 let is_progress_notice = matches!(next, Ok(None));
                 if is_progress_notice {
                     // The notice of the first reader stands for all groups.

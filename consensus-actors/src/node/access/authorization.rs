@@ -7,14 +7,13 @@ use std::{
 
 use consensus_core::{GroupId, client::Request, replica::GroupCommand};
 
-use super::{request_roles, security::Rule};
+use super::{request_roles, security::Rule, tables};
 use crate::{
     base::{
         error::{Code, Error, Result},
         known_bugs::KnownBug,
         sync::lock,
     },
-    config::sharding::family_or_own_name,
     group::hosted::Group,
     net::{
         access::{Access, Intent, Principal, Reach, Role, ScanRange},
@@ -86,6 +85,17 @@ pub(crate) fn authorize(
     group: &Group,
     intent: &Intent<'_>,
 ) -> Result {
+    if group.kind.is_keyspace() {
+        let unknown = || {
+            let message = "the keyspace has no such table or operation; name a table, or build the \
+                           client from the same version";
+            Error::new(Code::Forbidden, message)
+        };
+        let by_table = tables::by_table(group, intent).ok_or_else(unknown)?;
+        return by_table
+            .iter()
+            .try_for_each(|(view, intent)| authorize(node, principal, view, intent));
+    }
     let Intent { operation, is_command, is_export, .. } = *intent;
     principal.require(match is_command {
         // These commands can give up a saga.
@@ -109,11 +119,16 @@ pub(crate) fn authorize(
         let message = format!(
             "{closed:?} of {:?} is `program_only`, so only the program itself may call it; use \
              one of the program's own routes",
-            family_or_own_name(&group.name)
+            group.public_name()
         );
         return Err(Error::new(Code::Forbidden, message));
     }
-    ask_rule(node, principal, &describe_access(principal, group, intent))
+    let access = describe_access(principal, group, intent);
+    // A procedure can reach all keys of its partition, so the rule sees their common beginning. It
+    // sees the same for a state that has the partition's own name.
+    let partition = access.key.filter(|key| group.table().is_some() && !key.contains('/'));
+    let partition = partition.map(|name| [name, "/"].concat());
+    ask_rule(node, principal, &Access { key: partition.as_deref().or(access.key), ..access })
 }
 
 /// Checks a request against the application's rule alone.
@@ -145,7 +160,7 @@ fn describe_access<'a>(
     let mut access = Access {
         caller: principal.name.as_deref(),
         role: principal.role,
-        group: family_or_own_name(&group.name),
+        group: group.public_name(),
         operation: intent.operation,
         is_command: intent.is_command,
         key: None,
@@ -177,9 +192,7 @@ pub(in crate::node) fn authorize_request(
         tracing::info!(target: "audit", ?caller, group = group.name, ?admin, "requested");
         return principal.require(Role::Operate);
     }
-    let has_program_only = group.kind.is_program_only
-        || !group.kind.program_only_operations.is_empty()
-        || group.kind.indexes.iter().any(|index| index.is_program_only);
+    let has_program_only = group.kind.has_program_only();
     let is_unrestrained =
         principal.role == Role::Operate && !has_program_only && lock(&node.security.rule).is_none();
     let is_framework_query =

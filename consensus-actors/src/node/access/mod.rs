@@ -4,3 +4,4 @@ pub(crate) mod authorization;
 pub(crate) mod request_gate;
 pub(crate) mod request_roles;
 pub(crate) mod security;
+mod tables;

@@ -126,9 +126,12 @@ fn query_intents(
     }
 }
 
+/// Returns the name of an encoded operation, if it is known. In a keyspace, any table may have it.
 pub(in crate::node) fn find(known: &[Operation], encoded: &[u8]) -> Option<&'static str> {
     let name = operation_name(encoded)?;
-    known.iter().map(|operation| operation.name).find(|known| *known == name)
+    let without_table = |qualified: &'static str| Some(qualified.split_once('.')?.1);
+    let names = known.iter().map(|operation| operation.name);
+    names.clone().chain(names.filter_map(without_table)).find(|known| *known == name)
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub struct Message<M> {
 }
 
 /// Takes a message and its id, and returns the encoded reply, if the sink has one.
-type Handler = Box<dyn Fn(String, Item) -> LocalFuture<Result<Option<Bytes>>>>;
+type Handler = Box<dyn Fn(Message<Item>) -> LocalFuture<Result<Option<Bytes>>>>;
 
 /// Makes the handler on the sink's thread.
 type NewHandler = Box<dyn FnOnce() -> Handler + Send>;
@@ -122,12 +122,11 @@ fn erase<M: DeserializeOwned, R: 'static>(
 ) -> NewHandler {
     Box::new(move || -> Handler {
         let handler = Rc::new(handler);
-        Box::new(move |id, item| {
+        Box::new(move |Message { id, key, time, value: item }| {
             let handler = Rc::clone(&handler);
             Box::pin(async move {
-                let key = item.key_text().into_owned();
                 let value = read_value(item.value()).map_err(|error| undecodable(&error))?;
-                let reply = handler(Message { id, key, time: item.time(), value }).await?;
+                let reply = handler(Message { id, key, time, value }).await?;
                 encode_reply(reply)
             })
         })
@@ -141,8 +140,9 @@ async fn serve(
     limit: Duration,
     lookout: Lookout,
 ) {
-    while let Some(SinkCall { id, message, result }) = calls.recv().await {
-        let handling = as_program("sink", Source::Sink.scope(handler(id.clone(), message)));
+    while let Some(SinkCall { id, message, key, result }) = calls.recv().await {
+        let message = Message { id: id.clone(), key, time: message.time(), value: message };
+        let handling = as_program("sink", Source::Sink.scope(handler(message)));
         let lookout = lookout.clone();
         spawn_users(async move {
             let handled = match lookout.run(&id, limit, run_attempt(handling, limit)).await {

@@ -1,8 +1,9 @@
 //! Hosts the groups of a family.
 
+mod keyspace;
 pub(crate) mod size;
 
-use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
+use std::{future::IntoFuture, pin::Pin, sync::Arc};
 
 use consensus_core::Keyed;
 
@@ -13,7 +14,7 @@ use crate::{
         choices::Storage,
         sharding::{Sharding, group_name},
     },
-    group::hosted::Group,
+    group::hosted::{Group, HostedType},
     node::{
         Node,
         regions::{
@@ -29,16 +30,17 @@ use size::found_family;
 /// Changes how a group of a family is hosted.
 type Configure<S> = Box<dyn Fn(Hosting<Keyed<S>>) -> Hosting<Keyed<S>> + Send>;
 
-/// A family about to be hosted: `.await` hosts its groups.
+/// A family or a keyspace about to be hosted: `.await` hosts its groups, and returns an `H`.
 #[must_use = "a family is hosted once this is awaited"]
-pub struct HostingFamily<S: KeyedState> {
+pub struct HostingFamily<S: KeyedState, H = Family<S>> {
     node: Node,
     name: String,
+    kind: &'static HostedType,
     groups: Option<u64>,
     sharding: Option<Sharding>,
     storage: Option<Storage>,
     configure: Option<Configure<S>>,
-    state: PhantomData<fn() -> S>,
+    handle_of: fn(Vec<Client<Keyed<S>>>) -> H,
 }
 
 impl Node {
@@ -70,15 +72,13 @@ impl Node {
     /// [`Code::Config`](crate::Code::Config) if the family was founded with another number of
     /// groups, and the errors of [`Node::host`].
     pub fn family<S: KeyedState>(&self, name: impl Into<String>) -> HostingFamily<S> {
-        HostingFamily {
-            node: self.clone(),
-            name: name.into(),
-            groups: None,
-            sharding: None,
-            storage: None,
-            configure: None,
-            state: PhantomData,
+        const {
+            assert!(
+                !S::IS_PARTITION,
+                "this is a partition: host it with `node.keyspace::<..>(name)`"
+            );
         }
+        HostingFamily::new(self, name.into(), HostedType::of::<Keyed<S>>(), Family::of_groups)
     }
 
     /// Begins a transaction with calls to any groups and families of this node.
@@ -87,7 +87,25 @@ impl Node {
     }
 }
 
-impl<S: KeyedState> HostingFamily<S> {
+impl<S: KeyedState, H> HostingFamily<S, H> {
+    fn new(
+        node: &Node,
+        name: String,
+        kind: &'static HostedType,
+        handle_of: fn(Vec<Client<Keyed<S>>>) -> H,
+    ) -> Self {
+        Self {
+            node: node.clone(),
+            name,
+            kind,
+            groups: None,
+            sharding: None,
+            storage: None,
+            configure: None,
+            handle_of,
+        }
+    }
+
     /// Sets the number of groups. Overrides flags, environment and file.
     pub fn groups(mut self, groups: u64) -> Self {
         self.groups = Some(groups);
@@ -116,21 +134,21 @@ impl<S: KeyedState> HostingFamily<S> {
     }
 }
 
-impl<S: KeyedState> std::fmt::Debug for HostingFamily<S> {
+impl<S: KeyedState, H> std::fmt::Debug for HostingFamily<S, H> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("HostingFamily").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
-impl<S: KeyedState> IntoFuture for HostingFamily<S> {
-    type Output = Result<Family<S>>;
+impl<S: KeyedState, H: 'static> IntoFuture for HostingFamily<S, H> {
+    type Output = Result<H>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { node, name, groups, sharding, storage, configure, .. } = self;
+        let Self { node, name, kind, groups, sharding, storage, configure, handle_of } = self;
         let host = node.clone();
         let plan = move |name: String| {
-            let mut group = host.host::<Keyed<S>>(name);
+            let mut group = Hosting::of_type(host.shared.clone(), name, kind);
             if let Some(storage) = storage {
                 group = group.storage(storage);
             }
@@ -140,10 +158,8 @@ impl<S: KeyedState> IntoFuture for HostingFamily<S> {
             group.plan
         };
         let hosted = host_family(node, name, groups, sharding, Box::new(plan));
-        Box::pin(async {
-            Ok(Family::of_groups(
-                hosted.await?.iter().map(|group| Client::of_group(group)).collect(),
-            ))
+        Box::pin(async move {
+            Ok(handle_of(hosted.await?.iter().map(|group| Client::of_group(group)).collect()))
         })
     }
 }
@@ -163,11 +179,15 @@ fn host_family(
         let _hosting = node.shared.catalog.begin_hosting();
         let whole = plan(name.clone());
         node.shared.catalog.stop_if_wanted(&name, whole.kind).await;
+        node.shared.groups.check_is_no_table(&name)?;
         let protocol = whole.chosen_protocol()?;
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
         protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;
         check_storage(&whole.settings()?, &name).map_err(unfit)?;
         let sharding = sharding_of(&node.shared, &name, sharding, &whole)?;
+        if whole.kind.is_keyspace() {
+            keyspace::check(&node.shared, &name, &whole, sharding)?;
+        }
         let groups = if sharding == Sharding::Range { Some(1) } else { groups };
         let count =
             found_family(&node.shared, &name, groups, protocol, sharding != Sharding::Fixed)
@@ -184,7 +204,7 @@ fn host_family(
         if let Some(family) = family {
             add_sharded_family(&node.shared, family, plan).await?;
         }
-        node.shared.groups.add_family(&name, count);
+        node.shared.groups.add_family(&name, count, whole.kind);
         Ok(hosted)
     })
 }

@@ -60,7 +60,7 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
     let groups = node.groups.all();
     let mut rows = SortedMap::new();
     for (name, group) in groups.iter().filter(|(_, group)| group.is_routed()) {
-        let kind = group.kind;
+        let kind = group.view_of("").map_or(group.kind, |partitions| partitions.kind);
         let name = if kind.has_keys { family_or_own_name(name) } else { name };
         let row = rows.entry(name).or_insert_with(|| ActorRow {
             name: name.to_owned(),

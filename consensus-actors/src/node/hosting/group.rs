@@ -58,7 +58,15 @@ pub(in crate::node) struct StartedGroup {
 
 impl<S: Replicated> Hosting<S> {
     pub(in crate::node) fn new(shared: SharedHandle, name: String) -> Self {
-        let kind = HostedType::of::<S>();
+        Self::of_type(shared, name, HostedType::of::<S>())
+    }
+
+    /// Creates the builder for a group whose type is more than `S`, as in a keyspace.
+    pub(in crate::node) fn of_type(
+        shared: SharedHandle,
+        name: String,
+        kind: &'static HostedType,
+    ) -> Self {
         let layers = Ok(Layers::default());
         Self { plan: HostingPlan { shared, name, kind, layers }, state: PhantomData }
     }
@@ -175,6 +183,7 @@ impl HostingPlan {
         }
         let layers = layers?;
         shared.catalog.stop_if_wanted(&name, kind).await;
+        shared.groups.check_is_no_table(&name)?;
         if let Some(overflow) = kind.overflow {
             super::overflow_checks::check(&name, overflow)?;
         }
@@ -193,7 +202,7 @@ impl HostingPlan {
         if let Some(seeded) = seeded {
             seeded.await.ok();
         }
-        let group = Arc::new(Group {
+        let group = Group {
             router: family
                 .as_ref()
                 .and_then(|_| shared.groups.router(crate::config::sharding::root_id(&name))),
@@ -204,7 +213,10 @@ impl HostingPlan {
             eventual,
             identity: shared.identity.clone(),
             family,
-        });
+            views: Vec::new(),
+            view: None,
+        };
+        let group = Arc::new(group.with_views());
         Ok(StartedGroup { group, thread, unchecked_auth, _hosting: hosting })
     }
 }

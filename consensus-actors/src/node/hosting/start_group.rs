@@ -400,7 +400,7 @@ impl NodeActor {
         let info = HostedGroupInfo {
             id: group,
             name,
-            reads_time: kind.state.reads_time,
+            state: kind.state,
             has_keys: kind.has_keys,
             #[cfg(feature = "workflows")]
             is_workflow: kind.is_workflow(),

@@ -172,7 +172,7 @@ fn check_families(data: &DiskPath, settings: &Settings) -> Result {
         if !configured.is_default(&SHARDING) {
             let fits = match layouts.get(&name) {
                 Some(Layout::Range) => sharding == Sharding::Range,
-                Some(Layout::Hash) => sharding == Sharding::Hash,
+                Some(Layout::Hash | Layout::Partition) => sharding == Sharding::Hash,
                 // A family by range that has not begun yet has one group.
                 None => sharding != Sharding::Range || groups == 1,
             };

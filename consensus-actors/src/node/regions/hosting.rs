@@ -109,7 +109,7 @@ fn placed_sharding(node: &Shared, family: &str) -> Option<Sharding> {
     let file = node.regions.as_ref()?.file();
     match file.families.get(family)? {
         Layout::Range => Some(Sharding::Range),
-        Layout::Hash => Some(Sharding::Hash),
+        Layout::Hash | Layout::Partition => Some(Sharding::Hash),
     }
 }
 
@@ -154,7 +154,7 @@ pub(in crate::node) fn sharded_family(
         release: release.encoded().into(),
     };
     let is_placed = regions.file().families.contains_key(name).into();
-    let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::Hash };
+    let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::first_of(state) };
     let is_on_disk = settings.get(&STORAGE) == Storage::Disk;
     Ok(Some(Arc::new(ShardedFamily {
         name: name.to_owned(),

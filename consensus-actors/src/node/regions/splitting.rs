@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use consensus_core::{
     GroupId, STATE_KEY_BYTES_MAX,
+    internal::stored_key,
     regions::{Command, Region, RegionMap, Reports, leaders, root_of},
     spans::{Layout, Span},
 };
@@ -101,6 +102,7 @@ fn describe_outcome(map: &RegionMap, source: &Region, id: u64) -> Result<String>
 pub(crate) async fn region_of(node: &Shared, family: &str, key: &str) -> Result<String> {
     let root = node.catalog.group_of(family, Some(key))?;
     let Some(router) = &root.router else { return Ok(root.name.clone()) };
+    let key = root.stored_key(key);
     // The router may not know of the latest split or merge.
     router.refresh(Some(router.owner(key.as_bytes())?.name()), 0).await;
     Ok(router.owner(key.as_bytes())?.name().to_owned())
@@ -129,8 +131,9 @@ pub(crate) async fn split_region(
         return Err(unknown_region(&name));
     };
     let at = match (key, layout) {
-        (Some(key), _) => Some(layout.position(key.as_bytes())),
-        (None, Layout::Hash) => middle_hash(span),
+        (Some(key), Layout::Partition) => Some(layout.position(stored_key("", key).as_bytes())),
+        (Some(key), Layout::Hash | Layout::Range) => Some(layout.position(key.as_bytes())),
+        (None, Layout::Hash | Layout::Partition) => middle_hash(span),
         (None, Layout::Range) => measured_middle(region, &reports),
     };
     let at = at.ok_or_else(|| {

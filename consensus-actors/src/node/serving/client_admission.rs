@@ -57,7 +57,7 @@ impl ClientAcceptor for Shared {
             let reason = format!("{:?} has a state for each key; add `.family()`", greeting.group);
             return Err(Refusal { ground: Ground::UnknownGroup, reason });
         }
-        let group = self.catalog.group_or_family(&greeting.group).map_err(|error| {
+        let group = self.catalog.first_group(&greeting.group).map_err(|error| {
             let ground = match error.code() {
                 Code::Starting => Ground::Starting,
                 _ => Ground::UnknownGroup,

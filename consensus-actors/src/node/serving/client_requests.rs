@@ -7,7 +7,7 @@ use consensus_core::{
     Outcome, ReadLevel,
     client::{Ask, Attempt, Response},
     replica::REPLY_BYTES_MAX,
-    spans::Routes,
+    spans::{Layout, Routes},
 };
 
 use super::client_routes::RouteView;
@@ -99,7 +99,8 @@ fn part_to_read(
         Topic::Within(_) => Intent::query("events", Reach::All),
     };
     authorize(node, caller, group, &intent)?;
-    let layout = group.family.as_ref().map(|family| family.layout).unwrap_or_default();
+    let unsharded = Layout::first_of(group.kind.state);
+    let layout = group.family.as_ref().map_or(unsharded, |family| family.layout);
     // The client has its own router, and has chosen this region.
     let sink =
         if group.router.is_some() { Arc::clone(&group.log.inbox) as _ } else { group.sink() };

@@ -29,7 +29,7 @@ impl RouteView<'_> {
     /// Refuses a caller that may not learn all routes.
     pub(super) fn check_all(&self, routes: &Routes) -> Result {
         let mut boundaries = routes.owners.parts().skip(1).map(|(span, _)| span.start);
-        if routes.layout == Layout::Hash
+        if routes.layout != Layout::Range
             || self.may_scan("")
             || boundaries.all(|boundary| self.may_use(&boundary))
         {
@@ -54,7 +54,7 @@ impl RouteView<'_> {
     /// Returns whether a query asks if a region owns a span that reaches beyond the caller's keys.
     /// The answers to many of these would reveal where the region ends.
     pub(super) fn is_probe(&self, query: &[u8]) -> bool {
-        if self.group.family.as_ref().is_none_or(|family| family.layout == Layout::Hash) {
+        if self.group.family.as_ref().is_none_or(|family| family.layout != Layout::Range) {
             return false;
         }
         let Some(EffectQuery::Within(span, inner)) = EffectQuery::in_request(query) else {

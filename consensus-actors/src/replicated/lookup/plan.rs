@@ -13,6 +13,7 @@ use consensus_core::{
     Outcome,
     effects::EffectQuery,
     index::{Definition, EntryPage, Lookup, LookupAnswer, Refusal, VALUE_BYTES_MAX, key_of_entry},
+    internal::stored_key,
     scan::PAGE_KEYS_MAX,
     spans::{Layout, Span},
 };
@@ -25,7 +26,7 @@ use crate::{
     group::calls::{pending_call::CallSink, router::Part},
     replicated::scan::{
         EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, blame_release, check_limit,
-        confirm_together, query_of, run_admitted, usual_share,
+        confirm_together, query_of, run_admitted, usual_share, without_table,
     },
 };
 
@@ -90,9 +91,13 @@ impl LookupPlan {
     }
 
     async fn when_admitted<T, F: Future<Output = Result<T>>>(
-        self,
+        mut self,
         read: fn(Self) -> F,
     ) -> Result<T> {
+        if let Some(table) = self.roots[0].table() {
+            self.request.index = format!("{table}.{}", self.request.index);
+            self.request.key_prefix = stored_key(table, &self.request.key_prefix);
+        }
         let first_root = Arc::clone(&self.roots[0]);
         let deadline = self.deadline;
         let read_within = move |deadline| read(Self { deadline, ..self });
@@ -114,7 +119,8 @@ impl LookupPlan {
         let next =
             page.resume_after.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
         let entries = page.entries.into_iter();
-        let items = entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
+        let key_of = |entry: &str| without_table(self.roots[0].table(), key_of_entry(entry).into());
+        let items = entries.map(|(entry, answer)| (key_of(&entry), answer));
         Ok(Page { items: items.collect(), next })
     }
 
@@ -150,7 +156,7 @@ impl LookupPlan {
     /// asked for, all regions are asked again by new routes. So each key is covered exactly once.
     async fn ask_all_regions(&self) -> Result<EntryPage> {
         let span_for = |layout| match layout {
-            Layout::Hash => Span::default(),
+            Layout::Hash | Layout::Partition => Span::default(),
             Layout::Range => Span::with_prefix(&self.request.key_prefix),
         };
         let mut repeats = 0;

@@ -176,6 +176,7 @@ impl<S: Replicated> Sim<S> {
     /// Creates a simulation of 100 seeds. Each run has 5 nodes, 100 operations of 4 clients at a
     /// time, 5 seconds of virtual time, and every fault.
     pub fn new() -> Self {
+        const { assert!(!S::IS_PARTITION, "simulate a keyspace with `#[simulate(service = ..)]`") };
         Self {
             name: None,
             seeds: 100,

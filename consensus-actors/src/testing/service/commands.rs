@@ -11,6 +11,7 @@ use std::{
 
 use consensus_core::{
     GroupId, Index, WallTime,
+    internal::Keyspace,
     internal::is_encoded_error,
     msgpack::read_value,
     replica::{AnyState, Cause, Observed, Rejection, key_and_operation},
@@ -104,11 +105,10 @@ impl World {
         // Each replica is checked, since during an update only some have the type of an invariant.
         let invariants = self.invariants.borrow();
         let count = *applications.invariant_count.get_or_insert(invariants.len());
-        self.check_invariants(
-            invariants.get(..count).unwrap_or_default(),
-            &*result.state,
-            &subject,
-        );
+        let tables = result.state.as_keyspace().into_iter().flat_map(Keyspace::tables);
+        for state in tables.chain([&*result.state]) {
+            self.check_invariants(invariants.get(..count).unwrap_or_default(), state, &subject);
+        }
         if let Some(states) = result.state.as_indexed()
             && let Err(message) = states.check()
             && !self.allows(Allowed::Panics)
@@ -164,7 +164,7 @@ impl World {
         let is_refused = match observed.reply {
             Ok(reply) => is_encoded_error(reply),
             // Such a command is tried again.
-            Err(rejection) => rejection != Rejection::NotYet,
+            Err(rejection) => !matches!(rejection, Rejection::NotYet | Rejection::Deferred),
         };
         let what = match observed.cause {
             Cause::Message => "message",

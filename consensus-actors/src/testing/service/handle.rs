@@ -133,10 +133,11 @@ impl<H: 'static> ServiceSim<H> {
         let was_checked = Rc::new(Cell::new(false));
         let checked = Rc::clone(&was_checked);
         let find_violation = Box::new(move |copy: &dyn Any| {
-            let of_family = || copy.downcast_ref::<Keyed<S>>()?.states().values().next();
-            let state = copy.downcast_ref::<S>().or_else(of_family)?;
-            checked.set(true);
-            (!holds(state)).then(|| serde_json::to_string(state).unwrap_or_default())
+            let of_family = copy.downcast_ref::<Keyed<S>>().map(|family| family.states().values());
+            let states =
+                copy.downcast_ref::<S>().into_iter().chain(of_family.into_iter().flatten());
+            let state = states.inspect(|_| checked.set(true)).find(|state| !holds(state))?;
+            Some(serde_json::to_string(state).unwrap_or_default())
         });
         let invariant = Invariant { place: Location::caller(), was_checked, find_violation };
         self.world.invariants.borrow_mut().push(invariant);

@@ -357,6 +357,8 @@ impl<'a> Replay<'a> {
             | Rejection::Fenced
             | Rejection::Moved
             | Rejection::Quarantined
+            | Rejection::Deferred
+            | Rejection::TooManyKeys
             | Rejection::ReplyDropped => false,
         }
     }
@@ -746,6 +748,8 @@ fn is_refusal(rejection: Rejection) -> bool {
         | Rejection::Busy
         | Rejection::ReplyTooLarge
         | Rejection::Quarantined
+        | Rejection::Deferred
+        | Rejection::TooManyKeys
         | Rejection::ReplyDropped => false,
         Rejection::Malformed
         | Rejection::OutOfTurn

@@ -57,6 +57,7 @@ pub(crate) fn combine(state: &StateType, bodies: &mut [(Body, ReadLevel)], seed:
             key: None,
             participants: Vec::new(),
             replies: Bytes::new(),
+            procedure: None,
         };
         *body = Body::Command(GroupCommand::Transaction(command).encoded().into());
     }

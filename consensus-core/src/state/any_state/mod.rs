@@ -19,8 +19,8 @@ pub use commands::Commands;
 pub(crate) use commands::Typed;
 pub(crate) use observer::copy_for;
 pub use observer::{Cause, Observed, Observer};
-pub use program::Program;
 use program::read_quickly;
+pub use program::{Program, read_wholly};
 
 use crate::{
     base::{
@@ -33,6 +33,7 @@ use crate::{
         history::Description,
         index::IndexedStates,
         items::Options,
+        keyspace::{Keyspace, KeyspaceType},
         parts::{Key, Parts},
         replica::{Replica, SHORT_REPLY_BYTES, StoredStates},
         reply::{Rejection, Reply, append_reply, encode_reply},
@@ -61,6 +62,8 @@ pub struct StateType {
     pub is_transactional: fn(&str) -> bool,
     /// [`StateMachine::reads_time`].
     pub reads_time: fn(&str) -> bool,
+    /// [`StateMachine::check_replies`].
+    pub(crate) check_replies: fn(&str, &[u8]) -> Result<(), String>,
     /// Returns whether a text is a key of the family; `None` if every text is.
     pub is_key: Option<fn(&str) -> bool>,
     /// What the host knows about the types of the program; `None` if they are not compared.
@@ -80,7 +83,12 @@ pub struct StateType {
     pub(crate) is_family: bool,
     /// [`StateMachine::IS_INTERNAL`].
     pub is_internal: bool,
-    atomic_commands: &'static [&'static str],
+    /// Whether this is a struct of tables, or a keyspace of them.
+    pub is_partition: bool,
+    /// The tables, if this is a keyspace. The functions that take the name of an operation then need
+    /// [the type of its call](Self::of_call).
+    pub keyspace: Option<&'static KeyspaceType>,
+    pub(super) atomic_commands: &'static [&'static str],
     pub(super) since: fn(&str) -> u32,
     /// Creates the place for a single command, or for a batch of so many.
     pub(super) commands: fn(Option<usize>) -> Box<dyn Commands>,
@@ -97,6 +105,7 @@ impl StateType {
                 read_level: S::read_level,
                 is_transactional: S::is_transactional,
                 reads_time: S::reads_time,
+                check_replies: S::check_replies,
                 is_key: None,
                 description: None,
                 can_read: can_read::<S>,
@@ -112,6 +121,8 @@ impl StateType {
                 default: || Box::new(S::default()),
                 is_family: S::IS_FAMILY,
                 is_internal: S::IS_INTERNAL,
+                is_partition: S::IS_PARTITION,
+                keyspace: None,
                 atomic_commands: S::ATOMIC_COMMANDS,
                 since: S::since,
                 commands: |batch| Box::new(Typed::<S>::new(batch)),
@@ -148,7 +159,10 @@ impl StateType {
     /// Returns whether an encoded command is a `#[command(atomic)]`.
     #[inline]
     pub(crate) fn is_atomic(&self, command: &[u8]) -> bool {
-        self.atomic_commands.iter().any(|name| operation_name(command) == Some(name))
+        self.of_call(command)
+            .atomic_commands
+            .iter()
+            .any(|name| operation_name(command) == Some(name))
     }
 
     /// Returns the key of a call, unless decoding the call fails or panics.
@@ -224,6 +238,11 @@ pub trait AnyState: Any + Send {
 
     /// Returns the states of a family, if it has indexes.
     fn as_indexed(&self) -> Option<&dyn IndexedStates> {
+        None
+    }
+
+    /// Returns the states of a keyspace, if they are in memory.
+    fn as_keyspace(&self) -> Option<&Keyspace> {
         None
     }
 

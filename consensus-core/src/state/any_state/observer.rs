@@ -37,7 +37,8 @@ pub struct Observed<'a> {
     pub command: &'a [u8],
     /// The encoded reply.
     pub reply: Result<&'a [u8], Rejection>,
-    /// Copies the state. In a family, the copy has only the command's key.
+    /// Copies the state. In a family, the copy has only the command's key, or the keys that a
+    /// procedure has changed.
     pub copy_state: &'a dyn Fn() -> Box<dyn AnyState>,
 }
 

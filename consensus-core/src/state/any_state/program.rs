@@ -1,5 +1,7 @@
 //! The properties of a program that matter to its replicas, and how it reads commands from the log.
 
+use serde::de::DeserializeOwned;
+
 use super::StateType;
 use crate::{
     base::msgpack::{
@@ -31,6 +33,15 @@ impl Program {
     /// Returns this program.
     pub const fn of<S: StateMachine>() -> Self {
         Self { version: S::VERSION, lacks: &[], fields: None, form: S::FORM }
+    }
+
+    /// Returns the program of a keyspace: the highest version and form among those of its types.
+    pub(crate) fn latest_of(programs: impl Iterator<Item = Self>) -> Self {
+        programs.fold(Self::former(1, &[]), |latest, next| Self {
+            version: latest.version.max(next.version),
+            form: latest.form.max(next.form),
+            ..latest
+        })
     }
 
     /// Returns an earlier release, with an earlier version and without the commands in `lacks`.
@@ -79,9 +90,11 @@ impl Program {
     ) -> Option<Vec<String>> {
         // If the state was converted from an earlier encoding, its new fields hold old data, so all
         // fields are kept.
-        let is_later = group < self.version && self.form <= group;
+        let form_of =
+            |field| state.keyspace.map_or(self.form, |tables| tables.form_of_field(field));
+        let is_later = |field| group < self.version && form_of(field) <= group;
         let is_named = |field: &str| named.iter().any(|name| name == field);
-        let keeps = |field: &&str| match (is_later, named.is_empty()) {
+        let keeps = |field: &&'static str| match (is_later(field), named.is_empty()) {
             (false, _) => true,
             (true, false) => is_named(field),
             (true, true) => (state.field_since)(field) <= group,
@@ -129,20 +142,28 @@ impl Program {
             let read = read_value(command);
             return read.map_err(|error| locate::<S::Command>(&mut &*command, error).to_string());
         }
-        // Earlier releases had no limit but the stack of the calling thread.
-        if is_deeper(command, STATE_DEPTH_MAX) {
-            return Err(format!("it is nested deeper than {STATE_DEPTH_MAX} levels"));
-        }
-        let mut ignored = None;
-        let mut deserializer = Deserializer::of_slice(command);
-        let read = serde_ignored::deserialize(&mut deserializer, |path| {
-            ignored.get_or_insert_with(|| path.to_string());
-        });
-        match (read, ignored) {
-            (Ok(command), None) => Ok(command),
-            (Ok(_), Some(path)) => Err(format!("unknown field `{path}`")),
-            (Err(error), _) => Err(locate::<S::Command>(&mut &*command, error).to_string()),
-        }
+        read_wholly(command)
+    }
+}
+
+/// Reads a value of which no part may be unknown.
+///
+/// # Errors
+/// The part that is not known, as text.
+pub fn read_wholly<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, String> {
+    // Earlier releases had no limit but the stack of the calling thread.
+    if is_deeper(encoded, STATE_DEPTH_MAX) {
+        return Err(format!("it is nested deeper than {STATE_DEPTH_MAX} levels"));
+    }
+    let mut ignored = None;
+    let mut deserializer = Deserializer::of_slice(encoded);
+    let read = serde_ignored::deserialize(&mut deserializer, |path| {
+        ignored.get_or_insert_with(|| path.to_string());
+    });
+    match (read, ignored) {
+        (Ok(value), None) => Ok(value),
+        (Ok(_), Some(path)) => Err(format!("unknown field `{path}`")),
+        (Err(error), _) => Err(locate::<T>(&mut &*encoded, error).to_string()),
     }
 }
 

@@ -63,6 +63,18 @@ impl StateDigest {
         self
     }
 
+    /// Adds the digest of a keyspace's table, with the table's name before those of its fields.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_table(mut self, table: &str, states: Self) -> Self {
+        let qualified = |field: String| {
+            if field.is_empty() { table.to_owned() } else { format!("{table}.{field}") }
+        };
+        self.fields.extend(states.fields.into_iter().map(|(field, hash)| (qualified(field), hash)));
+        self.skipped.extend(states.skipped.into_iter().map(qualified));
+        self
+    }
+
     /// Adds the states of another family, which has other keys. `empty` is the digest of a family
     /// without keys, which both digests include.
     pub(crate) fn add_family(&mut self, other: Self, empty: &Self) {

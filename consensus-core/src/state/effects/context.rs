@@ -12,6 +12,8 @@ use crate::{
     },
     contract::{log::Index, process::GroupId},
     state::{
+        items::Collected,
+        keyspace::split_table,
         request::{STATE_KEY_BYTES_MAX, with_key},
         state_machine::{Cx, StateMachine},
     },
@@ -35,9 +37,11 @@ pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
 ///
 /// No other method of a `Cx` panics.
 impl<S: StateMachine> Cx<S> {
-    /// Returns the key of the state in its family; empty for a single state.
+    /// Returns the key of the state in its family; empty for a single state. In a procedure, it is the
+    /// name of the partition.
     pub fn key(&self) -> &str {
-        &self.collected.key
+        let Collected { key, is_in_keyspace, .. } = &self.collected;
+        if *is_in_keyspace { split_table(key).1 } else { key }
     }
 
     /// Returns a number that is higher than all that this state has got before, also after a
@@ -104,6 +108,9 @@ impl<S: StateMachine> Cx<S> {
     /// Deletes this state and its timers when the command ends. Its messages are still delivered. A
     /// later command finds the default state.
     pub fn delete(&mut self) {
+        const {
+            assert!(!S::IS_PARTITION, "a procedure deletes single states: `self.TABLE.delete(key)`")
+        };
         self.collected.deletes = true;
     }
 }

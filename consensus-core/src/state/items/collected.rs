@@ -16,6 +16,8 @@ pub(crate) struct Collected {
     pub(crate) items: Vec<Item>,
     /// The key of the state whose command runs.
     pub(crate) key: String,
+    /// Whether that key begins with the name of a table, which the command must not see.
+    pub(crate) is_in_keyspace: bool,
     /// Whether that key had no state.
     pub(crate) is_new_key: bool,
     /// Whether the command has asked to delete its state.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use super::DEEP_HOPS;
 use crate::{
     base::{codec::DecodeError, time::WallTime},
-    state::request::split_key,
+    state::request::{split_key, with_key, without_key},
 };
 
 // The offsets of the fields in the header, and its length.
@@ -109,6 +109,12 @@ impl Item {
 
     pub(crate) fn with_hops(self, hops: u64) -> Self {
         self.with_field(PERIOD, hops)
+    }
+
+    /// Returns a message with its receiver replaced.
+    pub(crate) fn with_receiver(&self, key: &str) -> Self {
+        let head = self.0.get(..self.name_end()).unwrap_or_default();
+        Self([head, &with_key(key, without_key(self.value()))].concat().into())
     }
 
     /// Overwrites the number at an offset in the header.

@@ -47,7 +47,10 @@ impl Releases {
             return Ok(());
         }
         let membership = membership();
-        let known = |command: &[u8]| self.check(command, members_with_commands(&membership));
+        let known = |command: &[u8]| {
+            let name = replica.state_type().name_of(command).unwrap_or_default();
+            self.check_as(&name, command, members_with_commands(&membership))
+        };
         check_each(command, known).map_err(|unknown| unknown.to_string())
     }
 

@@ -319,10 +319,19 @@ impl Releases {
         command: &[u8],
         members: impl Iterator<Item = NodeId>,
     ) -> Result<(), UnknownToMember> {
-        let Some(name) = operation_name(command).filter(|name| self.disputed.contains(*name))
-        else {
+        self.check_as(operation_name(command).unwrap_or_default(), command, members)
+    }
+
+    /// Does what [`Self::check`] does, for a command that has this name in the releases.
+    fn check_as(
+        &self,
+        name: &str,
+        command: &[u8],
+        members: impl Iterator<Item = NodeId>,
+    ) -> Result<(), UnknownToMember> {
+        if !self.disputed.contains(name) {
             return Ok(());
-        };
+        }
         let given = arguments(command);
         let others = members.filter_map(|member| Some((member, self.others.get(&member)?)));
         let running = others.filter(|(_, release)| !release.is_stopped);

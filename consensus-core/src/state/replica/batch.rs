@@ -6,7 +6,8 @@
 //!
 //! The replicas execute the commands in order. They end early at a command whose key is locked,
 //! frozen or moved, after one that panics, or when the replies are long. The batch's reply has the replies of the executed
-//! commands. The client sends the others again, one by one.
+//! commands. The client sends the others again, one by one. A procedure that meets a lock ends no
+//! batch: its result is [`Rejection::Deferred`].
 //!
 //! ```text
 //! batch   0xc1, 5, count u8, then for each command: length u16, the command
@@ -159,7 +160,7 @@ impl<'a> BatchReplies<'a> {
                 (Ok(reply), rest)
             }
             // No other rejection concerns a single command.
-            1 | 2 | 5 | 8 | 9 | 13 | 14 | 17 => (Err(Rejection::of_tag(*tag)?), rest),
+            1..=3 | 5 | 8 | 9 | 13 | 14 | 17..=19 => (Err(Rejection::of_tag(*tag)?), rest),
             _ => return None,
         };
         self.rest = rest;

@@ -102,6 +102,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         out: &mut Vec<u8>,
         rerun: &mut Option<Box<Rerun>>,
     ) -> Result<(), Rejection> {
+        if self.has_key_outside_of_partitions(command) {
+            commands.skip_first();
+            return Err(Rejection::Malformed);
+        }
+        if self.is_for_partition(command) {
+            return self.run_procedure(commands, command, out, rerun, None);
+        }
         let key = self.key_of_command(command);
         let undo = if rerun.is_some() { Undo::FromCopy } else { self.choose_undo(key) };
         let may_be_too_early = self.kept_fields.is_some() && self.refuses_new_fields();

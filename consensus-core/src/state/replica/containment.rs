@@ -101,9 +101,26 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Lets an erasure remove the keys of deleted states, which may be personal data.
     pub(super) fn forget_quarantine_of_deleted_states(&mut self) {
-        if self.state_type.is_family {
-            self.tables.quarantine.names.retain(|key, _| self.machine.contains(key));
+        if !self.state_type.is_family {
+            return;
         }
+        let mut names = std::mem::take(&mut self.tables.quarantine.names);
+        names.retain(|key, _| self.machine.contains(key) || self.is_partition_in_use(key));
+        self.tables.quarantine.names = names;
+    }
+
+    /// Returns whether `key` is that of a partition in which any table has a state.
+    fn is_partition_in_use(&self, key: &str) -> bool {
+        let Some(keyspace) = self.state_type.keyspace.filter(|_| key.starts_with('/')) else {
+            return false;
+        };
+        keyspace.tables.iter().any(|table| {
+            let own_key = [table.name, key].concat();
+            let prefix = format!("{own_key}/");
+            let first_below = self.state_keys(&prefix).next();
+            self.machine.contains(&own_key)
+                || first_below.is_some_and(|key| key.starts_with(&prefix))
+        })
     }
 
     /// Lets all quarantined calls run again. Replies with their number.

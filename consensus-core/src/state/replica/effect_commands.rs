@@ -27,7 +27,8 @@ use crate::{
 /// The maximum length of the reply that a dead letter keeps.
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
-/// The pause before a timer fires again whose command needs a later version of the group.
+/// The pause before a timer fires again whose command needs a later version of the group, or whose
+/// procedure has met a lock.
 const TIMER_RETRY: Duration = Duration::from_secs(1);
 
 /// The pause before a timer fires again whose failure has found no room among the dead letters.
@@ -70,13 +71,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a request has a command that takes a `Cx<Self>`. Only such a command can set
     /// timers, emit events or send messages.
     pub(crate) fn has_effects(&self, request: &[u8]) -> bool {
-        let names = self.state_type.effects.commands;
         // An error ends the search at the first such command.
         let fail_on_effects = |command: &[u8]| match operation_name(command) {
-            Some(name) if names.contains(&name) => Err(()),
+            Some(name) if self.state_type.of_call(command).effects.commands.contains(&name) => {
+                Err(())
+            }
             Some(_) | None => Ok(()),
         };
-        !names.is_empty() && check_each(request, fail_on_effects).is_err()
+        !self.state_type.effects.commands.is_empty()
+            && check_each(request, fail_on_effects).is_err()
     }
 
     /// Returns whether a request must wait until the group knows effects.
@@ -91,13 +94,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// ones.
     #[inline]
     pub(crate) fn check_not_internal(&self, command: &[u8]) -> Result<(), String> {
-        let names = self.state_type.effects.internal;
+        let state = self.state_type.of_call(command);
+        let names = state.effects.internal;
         if !names.is_empty() && !GroupCommand::is_encoded_in(command) {
             // An undeclared name is refused, too: an alias or the number of a variant could be
             // decoded as an internal command.
             let name = operation_name(command).unwrap_or_default();
-            let is_declared =
-                self.state_type.interface.commands.iter().any(|declared| declared.name == name);
+            let is_declared = state.interface.commands.iter().any(|declared| declared.name == name);
             if names.contains(&name) || !is_declared {
                 return Err(format!(
                     "{name:?} is not for callers: only timers and messages call an internal command"
@@ -119,7 +122,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             {
                 "not all members of the group can brake messages yet"
             }
-            EffectCommand::Delete(_) if !self.state_type.effects.is_deletable => {
+            EffectCommand::Delete(key) if !self.state_type.of_key(key).effects.is_deletable => {
                 "the state lacks `#[replica(delete)]`"
             }
             EffectCommand::Delete(key) if !self.state_type.is_family && !key.is_empty() => {
@@ -193,7 +196,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn parts_of_operation(&self, operation: &[u8]) -> Parts {
-        self.parts_of(split_key(operation).unwrap_or_default().0)
+        let of_key = || self.parts_of(split_key(operation).unwrap_or_default().0);
+        self.parts_of_deferred(operation).unwrap_or_else(of_key)
     }
 
     /// Returns the first timers that are due, each with whether a transaction has locked its state.
@@ -412,7 +416,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 let trigger = Trigger::of_item(&timer, TriggerKind::Other);
                 let execute = |replica: &mut Self| replica.execute_encoded(&command, Cause::Timer);
                 match self.with_trigger(Some(trigger), execute) {
-                    Err(Rejection::NotYet) => {
+                    Err(Rejection::NotYet | Rejection::Deferred) => {
                         self.tables.effects.timers.set(&timer.with_time(self.now + TIMER_RETRY));
                     }
                     reply if self.undoes_failures() => {
@@ -525,6 +529,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let reply = self.with_trigger(trigger, execute);
         match reply {
             Err(rejection @ (Rejection::Locked | Rejection::NotYet)) => Err(rejection),
+            Err(Rejection::Deferred) => Err(Rejection::Locked),
             reply => Ok(refusal_in(reply)),
         }
     }

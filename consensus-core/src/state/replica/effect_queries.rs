@@ -8,6 +8,7 @@ use crate::{
     contract::log::Index,
     state::{
         effects::{EffectQuery, Item, PAGE_LIMIT, Table},
+        parts::Parts,
         request::with_key,
         rows::Order,
         scan::{KeyPage, KeyRange, next_at},
@@ -21,7 +22,9 @@ const QUARANTINED_LISTED_MAX: usize = 100;
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the state that a query reads has certainly not changed after `since`.
     pub fn is_unchanged(&self, query: &[u8], since: Index) -> bool {
-        self.tables.transactions.changes.is_unchanged(&self.parts_of_operation(query), since)
+        let parts =
+            if self.is_for_partition(query) { Parts::All } else { self.parts_of_operation(query) };
+        self.tables.transactions.changes.is_unchanged(&parts, since)
     }
 
     /// Makes [`is_unchanged`](Self::is_unchanged) tell the keys of a family apart from now on.

@@ -83,7 +83,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.check_operation(command, true)?;
         }
         let key = self.stored_key(key, command);
-        if let Some(reply) = self.first_reply(&key, digest, command)
+        let mut first_reply = self.first_reply(&key, digest, command);
+        if first_reply == Some(Err(Rejection::KeyReused)) && self.is_for_partition(command) {
+            self.forget_open_claim(&key);
+            first_reply = self.first_reply(&key, digest, command);
+        }
+        if let Some(reply) = first_reply
             && !self.bugs.has(Mutant::KeyExecutedAgain)
         {
             return reply;
@@ -113,6 +118,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Err(rejection) => matches!(
                 rejection,
                 Rejection::Locked
+                    | Rejection::Deferred
                     | Rejection::Fenced
                     | Rejection::NotYet
                     | Rejection::Busy
@@ -148,7 +154,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn key_of_state(&self, state: &[u8], key: &[u8]) -> Vec<u8> {
         match self.layout() {
             Layout::Hash => scoped_to_state(state, key),
-            Layout::Range => [&[0xfc], &*with_key(&String::from_utf8_lossy(state), key)].concat(),
+            Layout::Range | Layout::Partition => {
+                [&[0xfc], &*with_key(&String::from_utf8_lossy(state), key)].concat()
+            }
         }
     }
 

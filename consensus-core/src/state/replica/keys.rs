@@ -509,7 +509,7 @@ fn after_state(key: &[u8]) -> &[u8] {
 /// Returns whether a key belongs to a span; `None` if it has no scope.
 fn is_in_span(key: &[u8], layout: Layout, span: &Span) -> Option<bool> {
     Some(match key.split_first()? {
-        (0xfc, rest) => split_key(rest).is_some_and(|(state, _)| span.contains(state)),
+        (0xfc, rest) => split_key(rest).is_some_and(|(state, _)| layout.is_in(state, span)),
         (0xfe, rest) => rest
             .first_chunk()
             .is_some_and(|hash| span.contains(&Layout::of_hash(u64::from_le_bytes(*hash)))),

@@ -39,6 +39,7 @@ mod number_jump;
 mod observer;
 mod pages;
 mod predecessors;
+mod procedures;
 mod reading;
 mod receipts;
 pub(crate) mod repair;
@@ -56,7 +57,7 @@ mod voter_clocks;
 #[cfg(feature = "mutants")]
 mod wrong;
 
-use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies};
 use bytes::Bytes;
@@ -169,6 +170,8 @@ pub(crate) struct Local {
     /// The same, if the command was refused for it.
     pub(crate) refused_field: Option<&'static str>,
     spares: undo::Spares,
+    /// A query adds to it too.
+    deferred: RefCell<procedures::Deferred>,
     size_sample: Option<Box<size_sample::SizeSample>>,
     /// The buffer in which replies are encoded.
     scratch: Vec<u8>,

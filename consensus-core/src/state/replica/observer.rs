@@ -1,9 +1,12 @@
 //! Tells the simulation of a service about each command that a replica applies.
 
+use std::collections::BTreeSet;
+
 use super::{AnyState, Rejection, Replica};
 use crate::state::{
     any_state::{Cause, Observed, Observer, copy_for},
     effects::{EffectCommand, EffectQuery},
+    parts::{Key, Parts},
     request::split_key,
 };
 
@@ -13,11 +16,18 @@ pub(crate) struct Observation {
     pub(super) observer: Observer,
     cause: Cause,
     command: Vec<u8>,
+    /// The keys that the command has changed, if it is a procedure.
+    pub(super) written: BTreeSet<Key>,
 }
 
 impl Observation {
     pub(crate) fn new(observer: Observer) -> Box<Self> {
-        Box::new(Self { observer, cause: Cause::Call, command: Vec::new() })
+        Box::new(Self {
+            observer,
+            cause: Cause::Call,
+            command: Vec::new(),
+            written: BTreeSet::new(),
+        })
     }
 }
 
@@ -28,16 +38,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(observation) = &mut self.local.observation {
             observation.command = command.to_vec();
             observation.cause = cause;
+            observation.written.clear();
         }
     }
 
     #[cold]
     pub(super) fn tell_observer(&self, reply: Result<&[u8], Rejection>) {
-        let Some(Observation { observer, cause, command }) = self.local.observation.as_deref()
+        let Some(Observation { observer, cause, command, written }) =
+            self.local.observation.as_deref()
         else {
             return;
         };
-        let copy_state = &|| copy_for(&self.machine, command);
+        let copy_state = &|| match self.is_for_partition(command) {
+            true => self.machine.copy(Some(&Parts::Keys(written.clone()))),
+            false => copy_for(&self.machine, command),
+        };
         let index = self.seen_index();
         observer(Observed {
             group: self.group,

@@ -186,18 +186,25 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// # Errors
     /// The version that the command needs, as text.
     pub(crate) fn check_version(&self, command: &[u8]) -> Result<(), String> {
-        if self.versions.program < self.program.version()
-            && let Some(name) = operation_name(command)
-            && (self.state_type.since)(name) > self.versions.program
-        {
-            return Err(format!(
-                "the group uses version {} of its program, and {name:?} needs version {}; the \
-                 group uses that version once all members that store commands run a release with it",
-                self.versions.program,
-                (self.state_type.since)(name)
-            ));
+        if self.versions.program >= self.program.version() {
+            return Ok(());
         }
-        Ok(())
+        let Some(name) = operation_name(command) else { return Ok(()) };
+        let is_new = |table| {
+            self.kept_fields.as_ref().is_some_and(|kept| kept.iter().all(|known| known != table))
+        };
+        let since = match self.state_type.table_of(command) {
+            Some(table) if is_new(table) => self.program.version(),
+            Some(_) | None => (self.state_type.of_call(command).since)(name),
+        };
+        if since <= self.versions.program {
+            return Ok(());
+        }
+        Err(format!(
+            "the group uses version {} of its program, and {name:?} needs version {since}; the \
+             group uses that version once all members that store commands run a release with it",
+            self.versions.program,
+        ))
     }
 
     /// Reads an entry, and checks that this replica would apply it as all others do.
@@ -294,12 +301,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         commands: &mut dyn Commands,
         command: &[u8],
     ) -> Result<(), StopReason> {
-        commands.push(&self.program, command).map_err(|reason| {
-            let command = operation_name(command).unwrap_or("without a name").to_owned();
-            let version = self.versions.program;
-            let known = self.program.version();
-            StopReason::UnreadableCommand { command, version, known, reason }
-        })
+        commands.push(&self.program, command).map_err(|reason| self.cannot_read(command, reason))
+    }
+
+    /// Returns why the replica stops at a command that this program cannot read.
+    #[cold]
+    pub(super) fn cannot_read(&self, command: &[u8], reason: String) -> StopReason {
+        let command = operation_name(command).unwrap_or("without a name").to_owned();
+        let version = self.versions.program;
+        let known = self.program.version();
+        StopReason::UnreadableCommand { command, version, known, reason }
     }
 
     /// Checks whether this program supports these versions.

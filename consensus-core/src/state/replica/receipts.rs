@@ -70,7 +70,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns `None` if the states of two releases cannot be compared.
     fn hash_states(&self, skipped: &BTreeSet<String>, bytes_max: usize) -> Option<OwnStates> {
-        let trusted = (self.state_type.description?.trusted_fields)()?;
+        let trusted_in = |key: &str| (self.state_type.of_key(key).description?.trusted_fields)();
+        let trusted = trusted_in("")?;
         if self.additions.may_have_more {
             return None;
         }
@@ -78,7 +79,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut own = OwnStates { hashes, has_early_write: false };
         for key in &self.history.unconfirmed.keys {
             // Copying and encoding run the user's code.
-            let add = AssertUnwindSafe(|| self.add_state(&mut own, key, &trusted, bytes_max));
+            let add = AssertUnwindSafe(|| match self.state_type.keyspace {
+                Some(_) => self.add_state(&mut own, key, &trusted_in(key)?, bytes_max),
+                None => self.add_state(&mut own, key, &trusted, bytes_max),
+            });
             if skipped.contains(key) || !matches!(catch_unwind(add), Ok(Some(()))) {
                 own.hashes.skipped.insert(key.clone());
             }
@@ -126,11 +130,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         trusted: &[String],
     ) -> Option<Vec<(String, u64)>> {
         let mut state = encoded;
+        let mut key = "";
         if self.state_type.is_family {
             // The family is a map with one entry.
-            state = rmp::decode::read_str_from_slice(encoded.get(1..)?).ok()?.1;
+            (key, state) = rmp::decode::read_str_from_slice(encoded.get(1..)?).ok()?;
         }
-        if (self.state_type.default_fields)().is_empty() {
+        if (self.state_type.of_key(key).default_fields)().is_empty() {
             return Some(vec![(String::new(), hasher.hash(state)?)]);
         }
         let named = hasher.hash_fields(state)?.into_iter();

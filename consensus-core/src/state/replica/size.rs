@@ -6,6 +6,7 @@ use super::{AnyReplica, StoredStates, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
+        keyspace::{partition_of, stored_key},
         spans::{Layout, Phase},
         transaction::Parts,
     },
@@ -118,15 +119,17 @@ impl AnyReplica {
         }
         let mut calls = SortedMap::<String, u64>::new();
         for key in called.iter().filter(|key| self.check_key(key.as_bytes(), false).is_ok()) {
-            *calls.entry(key.clone()).or_default() += 1;
+            *calls.entry(self.unit_of(key)).or_default() += 1;
         }
         let all_calls: u64 = calls.values().sum();
         let hottest = calls.iter().find(|(_, count)| **count * 2 > all_calls);
         let hot_key = hottest.map(|(key, _)| key.clone());
         let weights = self.weights();
-        let largest = self
-            .sizes()
-            .and_then(SizeSample::largest)
+        let largest = match self.layout() {
+            Layout::Partition => weights.iter().max_by_key(|(_, bytes)| **bytes),
+            Layout::Hash | Layout::Range => self.sizes().and_then(SizeSample::largest),
+        };
+        let largest = largest
             .filter(|(_, bytes)| **bytes >= LARGE_BYTES)
             .map(|(key, bytes)| (key.clone(), *bytes));
         let has_finished = self.has_finished_all();
@@ -147,18 +150,30 @@ impl AnyReplica {
     /// Returns some keys, each with the bytes of states and timers for which it stands.
     fn weights(&self) -> SortedMap<String, u64> {
         let of_states = self.sizes().into_iter().flat_map(SizeSample::weights);
-        let mut weights: SortedMap<_, _> =
-            of_states.map(|(key, bytes)| (key.to_owned(), bytes)).collect();
+        let mut weights = SortedMap::<String, u64>::new();
+        for (key, bytes) in of_states {
+            *weights.entry(self.unit_of(key)).or_default() += bytes;
+        }
         let timers = &self.tables.effects.timers;
         let timers_max = if self.is_on_disk() { TIMER_SAMPLES } else { TIMERS_MAX };
         // Each timer in an evenly spaced sample stands for an equal share of all timers' bytes.
         let stride = timers.totals().count.clamp(1, timers_max).div_ceil(TIMER_SAMPLES);
         let sample = Vec::from_iter(timers.by_time().take(timers_max).step_by(stride));
         for key in sample.iter().filter_map(|timer| str::from_utf8(timer.key()).ok()) {
-            *weights.entry(key.to_owned()).or_default() +=
+            *weights.entry(self.unit_of(key)).or_default() +=
                 (timers.totals().bytes / sample.len()) as u64;
         }
         weights
+    }
+
+    /// Returns the key of all that a split cannot part from `key`: in a keyspace, its partition.
+    fn unit_of(&self, key: &str) -> String {
+        match self.layout() {
+            Layout::Partition => {
+                stored_key("", &String::from_utf8_lossy(partition_of(key.as_bytes())))
+            }
+            Layout::Hash | Layout::Range => key.to_owned(),
+        }
     }
 
     fn sizes(&self) -> Option<&SizeSample> {

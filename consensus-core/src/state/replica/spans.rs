@@ -123,7 +123,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(crate) fn layout(&self) -> Layout {
-        self.ownership().map(|ownership| ownership.layout).unwrap_or_default()
+        self.ownership().map_or_else(|| Layout::first_of(self.state_type), |own| own.layout)
     }
 
     /// Returns whether the group is a region without a span.

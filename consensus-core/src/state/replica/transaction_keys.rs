@@ -32,9 +32,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         key.scope().filter(|_| self.versions.has_scopes())
     }
 
-    /// Returns the name of a transaction's key in the table. No command's key has that name.
+    /// Returns the name of a transaction's key in the table. No command's key has that name, but a
+    /// procedure has the same keys with and without earlier calls.
     pub(super) fn stored_transaction_key<'a>(&self, key: &'a TransactionKey) -> Cow<'a, [u8]> {
         match self.scope_of(key) {
+            Some((state, key)) if self.state_type.keyspace.is_some() && state.starts_with(b"/") => {
+                Cow::Owned(self.key_of_state(state, key))
+            }
             Some((state, key)) => {
                 Cow::Owned(self.key_of_state(state, &concatenated(&[&[CLAIM], key])))
             }
@@ -275,6 +279,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Ok(KeyState::Claimed(_)) => true,
             Ok(KeyState::Begun(_)) => key.claimed().is_none(),
             Ok(KeyState::Committed(_)) | Err(_) => false,
+        }
+    }
+
+    /// Frees the key with this name if only an attempt that has not committed has claimed it.
+    pub(super) fn forget_open_claim(&mut self, name: &[u8]) {
+        let Some((_, Ok(state))) = self.tables.keys.get(name) else { return };
+        if matches!(KeyState::decode_all(state), Ok(KeyState::Claimed(_))) {
+            self.tables.keys.forget(name);
         }
     }
 

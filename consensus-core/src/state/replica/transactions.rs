@@ -47,7 +47,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the parts that must be free before a query is answered; `None` if it waits for
     /// something else.
     pub(crate) fn parts_read_by(&self, query: &Bytes) -> Option<Parts> {
+        if self.is_for_partition(query) {
+            return self.parts_of_deferred(query);
+        }
         let queries = match EffectQuery::in_request(query) {
+            Some(EffectQuery::WithCursor(query)) if self.is_for_partition(&query) => {
+                return self.parts_of_deferred(&query);
+            }
             Some(EffectQuery::WithCursor(query)) => vec![query],
             Some(EffectQuery::Scan(range)) => {
                 return Some(Parts::of_state(range.first()));
@@ -174,16 +180,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
             TransactionCommand::Prepare { id, reports_time: true, .. } => Some(id),
             TransactionCommand::Retime { id, to } => {
                 // The next command on these states must not see an earlier time.
-                if to.since(self.now) > CLOCK_SKEW_MAX {
-                    self.advance_time(to);
-                }
-                self.now = self.now.max(to);
+                self.follow_time(to);
                 Some(id)
             }
             _ => None,
         };
         self.tables.transactions.applied = self.applied;
-        let answer = self.apply_to_table(&command)?;
+        let answer = match &command {
+            TransactionCommand::Commit { procedure: Some(_), .. } => {
+                self.commit_with_procedure(&command)?
+            }
+            _ => self.apply_to_table(&command)?,
+        };
         if let Answer::Accepted { replies } = &answer {
             if self.awaits_receipts() {
                 for (call, reply) in replies.iter().enumerate() {
@@ -199,6 +207,45 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.record_keys(command, task, held_key, &[]);
         }
         self.encode(&answer)
+    }
+
+    /// Advances the time in the log to that of another group, if that is later.
+    pub(super) fn follow_time(&mut self, to: WallTime) {
+        if to.since(self.now) > CLOCK_SKEW_MAX {
+            self.advance_time(to);
+        }
+        self.now = self.now.max(to);
+    }
+
+    /// Runs the procedure of a commit. If that succeeds, stores the decision, and carries out the
+    /// calls that this group has prepared. They are for other partitions.
+    fn commit_with_procedure(&mut self, command: &TransactionCommand) -> Result<Answer, Rejection> {
+        let TransactionCommand::Commit {
+            id, expires, participants, procedure: Some(input), ..
+        } = command
+        else {
+            return Err(Rejection::Malformed);
+        };
+        let [Call::Command(procedure)] = command.calls() else { return Err(Rejection::Malformed) };
+        if !self.is_for_partition(procedure) {
+            return Err(Rejection::Malformed);
+        }
+        // The time must not advance between this check and the decision.
+        self.follow_time(input.not_before);
+        let transaction = (*id, *expires, participants.as_slice());
+        if let Some(refusal) = self.tables.transactions.refusal_to_commit(self.now, transaction) {
+            return Ok(refusal);
+        }
+        let reply = match self.run_last_call(*id, procedure, &input.replies) {
+            Ok(reply) => reply,
+            Err(refusal) => return Ok(refusal),
+        };
+        let decided = self.apply_to_table(command);
+        assert!(
+            matches!(decided, Ok(Answer::Accepted { .. })),
+            "a procedure runs only with its commit"
+        );
+        Ok(Answer::Accepted { replies: vec![reply] })
     }
 
     /// Lets the table try or carry out the calls of an entry. A call that has failed is quarantined.
@@ -257,12 +304,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if !self.versions.has_transactions() {
             return Err("not all members of the group know transactions yet".to_owned());
         }
+        let has_procedure =
+            matches!(command, TransactionCommand::Commit { procedure: Some(_), .. });
         for call in command.calls() {
+            let (Call::Command(operation) | Call::Query(operation)) = call;
+            if self.is_for_partition(operation) != has_procedure {
+                return Err("only the last call of a transaction can be for a partition".to_owned());
+            }
             match call {
                 Call::Command(command) => {
                     let name = operation_name(command).unwrap_or_default();
                     if GroupCommand::is_encoded_in(command)
-                        || !(self.state_type.is_transactional)(name)
+                        || !(self.state_type.of_call(command).is_transactional)(name)
                     {
                         return Err(format!(
                             "{name:?} cannot be part of a transaction; mark it `#[command(tx)]`"
@@ -279,7 +332,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
             }
         }
-        Ok(())
+        self.check_replies(command)
     }
 
     /// Checks that this program can read all commands of a transaction, as all replicas must. A
@@ -297,6 +350,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             if let Call::Command(command) = call {
                 self.read_users_command(command)?;
             }
+        }
+        if let (Err(reason), [Call::Command(procedure)]) =
+            (self.check_replies(command), command.calls())
+        {
+            return Err(self.cannot_read(procedure, reason));
         }
         self.check_promised_replies(command)
     }
@@ -377,6 +435,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.check_operation(query, false)?;
         if self.tables.quarantine.rejects(query) {
             return Err(Rejection::Quarantined);
+        }
+        if self.is_for_partition(query) {
+            return self.answer_for_partition(query);
         }
         let has_locks = self.has_locks();
         let is_locked = |parts: &Parts| self.lock_holder(parts).is_some();

@@ -4,7 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::contract::process::GroupId;
+use crate::{
+    contract::process::GroupId,
+    state::{any_state::StateType, keyspace::partition_of},
+};
 
 /// How a key gets its position, which is a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -15,9 +18,26 @@ pub enum Layout {
     Hash,
     /// The position is the key.
     Range,
+    /// In a keyspace: the position is the hash of the key's partition, so no span divides one.
+    Partition,
 }
 
 impl Layout {
+    /// Returns the layout of a type, unless its family is sharded by range.
+    pub fn first_of(state: &StateType) -> Self {
+        if state.keyspace.is_some() { Self::Partition } else { Self::Hash }
+    }
+
+    /// Returns the hash by which a key is placed.
+    #[inline]
+    pub fn hash(self, key: &[u8]) -> u64 {
+        twox_hash::XxHash3_64::oneshot(if self == Self::Partition {
+            partition_of(key)
+        } else {
+            key
+        })
+    }
+
     /// Returns the position of a key.
     pub fn position(self, key: &[u8]) -> String {
         self.with_position(key, |position| String::from_utf8_lossy(position).into_owned())
@@ -33,7 +53,7 @@ impl Layout {
     #[inline]
     pub(crate) fn with_position<T>(self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> T {
         match self {
-            Self::Hash => read(&Self::of_hash(twox_hash::XxHash3_64::oneshot(key))),
+            Self::Hash | Self::Partition => read(&Self::of_hash(self.hash(key))),
             Self::Range => read(key),
         }
     }

@@ -55,6 +55,11 @@ pub enum Answer {
         /// The other transaction.
         by: TransactionId,
     },
+    /// The vote is no, because other transactions have locked keys that the procedure uses.
+    Blocked {
+        /// These keys.
+        keys: Vec<Bytes>,
+    },
     /// The transaction is too old to commit.
     Expired,
     /// The group has too many transactions that are not finished.
@@ -144,6 +149,10 @@ impl Encode for Answer {
                 put_blobs(out, replies);
                 put_u64(out, at.0);
             }
+            Self::Blocked { keys } => {
+                out.push(15);
+                put_blobs(out, keys);
+            }
             Self::Done => out.push(12),
             Self::IsUnchanged(unchanged) => out.extend([13, u8::from(*unchanged)]),
         }
@@ -170,6 +179,7 @@ impl Decode for Answer {
             10 => Self::Decided(take_decision(input)?),
             11 => Self::Finished { overridden: take_decision(input)? },
             12 => Self::Done,
+            15 => Self::Blocked { keys: take_blobs(input)? },
             14 => Self::Tried { replies: take_blobs(input)?, at: WallTime(take_u64(input)?) },
             13 => Self::IsUnchanged(take_bool(input)?),
             tag => return Err(DecodeError::UnknownTag { what: "answer to a transaction", tag }),

@@ -50,6 +50,15 @@ pub struct TransactionKey {
     pub digest: u128,
 }
 
+/// What a procedure gets from the earlier calls of its transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProcedureInput {
+    /// Their replies, as a list in MessagePack.
+    pub replies: Bytes,
+    /// The latest time that they have seen.
+    pub not_before: WallTime,
+}
+
 /// An entry of a transaction in the log of a group.
 ///
 /// A group is a participant, or the home of the transaction, or both. The home stores the decision.
@@ -98,6 +107,8 @@ pub enum TransactionCommand {
         participants: Vec<Participant>,
         /// The replies of the other participants. They are returned if the key is used again.
         replies: Bytes,
+        /// Set if the only call is a procedure. The home may then have prepared other calls too.
+        procedure: Option<ProcedureInput>,
     },
     /// Participant: the decision.
     Finish {
@@ -240,6 +251,12 @@ impl Decode for TransactionKey {
     }
 }
 
+impl Decode for ProcedureInput {
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        Ok(Self { replies: take_bytes(input)?, not_before: WallTime(take_u64(input)?) })
+    }
+}
+
 /// A byte string in a list.
 struct Blob(Bytes);
 
@@ -270,8 +287,8 @@ impl Encode for TransactionCommand {
                 out.push(u8::from(*waits));
                 put_list(out, calls);
             }
-            Self::Commit { id, expires, waits, key, calls, participants, replies } => {
-                out.push(2);
+            Self::Commit { id, expires, waits, key, calls, participants, replies, procedure } => {
+                out.push(if procedure.is_some() { 11 } else { 2 });
                 id.encode(out);
                 put_u64(out, expires.0);
                 out.push(u8::from(*waits));
@@ -279,6 +296,10 @@ impl Encode for TransactionCommand {
                 put_list(out, calls);
                 put_list(out, participants);
                 put_bytes(out, replies);
+                if let Some(ProcedureInput { replies, not_before }) = procedure {
+                    put_bytes(out, replies);
+                    put_u64(out, not_before.0);
+                }
             }
             Self::Finish { id, decision } => {
                 out.push(3);
@@ -336,7 +357,7 @@ impl Decode for TransactionCommand {
                 waits: take_bool(input)?,
                 calls: take_list(input, CALLS_MAX)?,
             },
-            2 => Self::Commit {
+            2 | 11 => Self::Commit {
                 id,
                 expires: WallTime(take_u64(input)?),
                 waits: take_bool(input)?,
@@ -344,6 +365,7 @@ impl Decode for TransactionCommand {
                 calls: take_list(input, CALLS_MAX)?,
                 participants: take_list(input, REGIONS_MAX)?,
                 replies: take_bytes(input)?,
+                procedure: if tag == 11 { Some(ProcedureInput::decode(input)?) } else { None },
             },
             3 => Self::Finish { id, decision: Decision::decode(input)? },
             5 => Self::Resolve { id, expires: WallTime(take_u64(input)?) },

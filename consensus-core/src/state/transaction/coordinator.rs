@@ -33,6 +33,9 @@ pub enum Role {
     Group,
     /// It is the group that stores the decision, and it has calls, too.
     Home,
+    /// It is the procedure at the home, which is never prepared. Other calls to the same group are a
+    /// participant of their own.
+    Procedure,
     /// It is a group that is only read.
     Reader,
 }
@@ -208,7 +211,8 @@ impl Coordinator {
 
     /// Returns whether the home prepares its branch. Otherwise it locks and commits with one entry.
     pub fn prepares_home(&self) -> bool {
-        self.has_readers() || self.timing != Timing::Separate
+        let has_procedure = self.roles.contains(&Role::Procedure);
+        !has_procedure && (self.has_readers() || self.timing != Timing::Separate)
     }
 
     /// Returns whether nothing is left to do.
@@ -226,6 +230,10 @@ impl Coordinator {
 
     /// Returns whether the request to commit may wait for the locks of the home.
     pub fn may_commit_wait(&self) -> bool {
+        // The keys of a procedure are not known before it runs, so nothing can wait for them.
+        if self.roles.contains(&Role::Procedure) {
+            return false;
+        }
         let mut from_home = self.roles.iter().skip_while(|role| **role != Role::Home);
         !from_home.any(|role| *role == Role::Group)
     }

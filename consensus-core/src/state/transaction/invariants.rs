@@ -87,6 +87,9 @@ pub fn check_coordinator(coordinator: &Coordinator) -> Checked {
     for (role, standing) in coordinator.roles.iter().zip(&coordinator.standings) {
         check_participant(coordinator, *role, *standing)?;
     }
+    let has_procedure = coordinator.roles.contains(&Role::Procedure);
+    let is_checked_later = has_procedure && coordinator.has_readers();
+    require(!is_checked_later, "the queries before a procedure are locked", coordinator)?;
     let is_locking = coordinator.phase == Phase::Preparing && coordinator.timing != Timing::Retimed;
     if coordinator.is_ordered && is_locking {
         let asked = coordinator.standings.iter().filter(|standing| **standing == Standing::Asked);
@@ -108,6 +111,7 @@ fn check_participant(coordinator: &Coordinator, role: Role, standing: Standing) 
     let require_one_of =
         |allowed: &[Standing], rule| require(allowed.contains(&standing), rule, coordinator);
     match (coordinator.phase, role) {
+        (_, Role::Procedure) => require_one_of(&[Standing::Idle], "a procedure is never prepared"),
         (Phase::Beginning, _) => {
             require_one_of(&[Standing::Idle], "the idempotency key is announced first")
         }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     panic::catch_unwind,
 };
 
@@ -11,6 +12,7 @@ use crate::{
         any_state::StateType,
         parts::{Key, Parts},
         request::Call,
+        scan::KeyRange,
         transaction_id::TransactionId,
     },
 };
@@ -81,6 +83,18 @@ impl LockTable {
         last.map(|(key, _)| key.as_str())
     }
 
+    /// Returns the locked keys in a range.
+    pub(crate) fn keys_within(&self, range: &KeyRange) -> impl Iterator<Item = &Key> {
+        let from_start =
+            self.keys.range::<str, _>((Bound::Included(range.first()), Bound::Unbounded));
+        from_start.map(|(key, _)| key).take_while(|key| range.reaches(key.as_str()))
+    }
+
+    pub(crate) fn is_locked_by_other(&self, key: &Key, own: Option<TransactionId>) -> bool {
+        let holder = self.whole.or_else(|| self.keys.get(key).copied());
+        holder.is_some() && holder != own
+    }
+
     pub(crate) fn is_wholly_locked(&self) -> bool {
         self.whole.is_some()
     }
@@ -140,13 +154,20 @@ impl ChangeTable {
             self.whole = index;
             return;
         };
+        for key in keys {
+            self.note_key(key.as_str(), index);
+        }
+    }
+
+    /// Notes a change of one part.
+    #[inline]
+    pub(crate) fn note_key(&mut self, key: &str, index: Index) {
+        self.last = index;
         if self.slots.is_empty() {
             self.slots = vec![Index::ZERO; SLOTS];
         }
-        for key in keys {
-            if let Some(slot) = self.slots.get_mut(slot(key)) {
-                *slot = index;
-            }
+        if let Some(slot) = self.slots.get_mut(slot(key)) {
+            *slot = index;
         }
     }
 
@@ -155,7 +176,7 @@ impl ChangeTable {
         let changed = match parts {
             Parts::All => self.last,
             Parts::Keys(keys) => {
-                let slots = keys.iter().filter_map(|key| self.slots.get(slot(key)));
+                let slots = keys.iter().filter_map(|key| self.slots.get(slot(key.as_str())));
                 slots.copied().max().unwrap_or_default().max(self.whole)
             }
         };
@@ -163,8 +184,8 @@ impl ChangeTable {
     }
 }
 
-fn slot(key: &Key) -> usize {
-    twox_hash::XxHash3_64::oneshot(key.as_str().as_bytes()) as usize % SLOTS
+fn slot(key: &str) -> usize {
+    twox_hash::XxHash3_64::oneshot(key.as_bytes()) as usize % SLOTS
 }
 
 #[cfg(test)]

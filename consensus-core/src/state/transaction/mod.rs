@@ -23,6 +23,10 @@
 //!
 //! A transaction on one group is a single `Commit`.
 //!
+//! The last call may be a procedure. Its group is then the home, and it is never prepared: it runs
+//! once, in the `Commit`, with the other replies. If it meets locks there, the transaction is
+//! aborted. The next attempt prepares a branch that holds these keys, in the usual order of locks.
+//!
 //! # Guarantees
 //!
 //! * A transaction is committed when its `Commit` entry is applied, and never otherwise.
@@ -56,7 +60,7 @@ pub(crate) use branch::{Position, Site};
 pub use busy_keys::BusyKeys;
 pub(crate) use calls::carry_out;
 pub use command::{
-    CALLS_MAX, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,
+    CALLS_MAX, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, ProcedureInput, REGIONS_MAX,
     TransactionCommand, TransactionKey, TransactionQuery,
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};

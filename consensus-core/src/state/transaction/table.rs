@@ -290,8 +290,18 @@ impl TransactionTable {
                 self.prepare(state, site, (id, home, expires), waits, calls)
             }
             TransactionCommand::Commit {
-                id, expires, waits, ref calls, ref participants, ..
-            } => self.commit(state, site, (id, expires, participants), waits, calls),
+                id,
+                expires,
+                waits,
+                ref calls,
+                ref participants,
+                ref procedure,
+                ..
+            } => {
+                // The replica has run a procedure already.
+                let calls = if procedure.is_some() { &[] } else { calls.as_slice() };
+                self.commit(state, site, (id, expires, participants), waits, calls)
+            }
             TransactionCommand::Retime { id, to } => Ok(self.retime(state, site, id, to)),
             TransactionCommand::Finish { id, decision } => {
                 Ok(self.finish(state, site, id, decision))
@@ -423,6 +433,18 @@ impl TransactionTable {
         has_expired || is_cut_off
     }
 
+    /// Returns the answer if the home cannot commit a transaction, whatever its calls do.
+    pub(crate) fn refusal_to_commit(
+        &self,
+        now: WallTime,
+        (id, expires, participants): (TransactionId, WallTime, &[Participant]),
+    ) -> Option<Answer> {
+        if self.is_too_late_to_commit(now, id, expires) {
+            return Some(Answer::Expired);
+        }
+        (self.committed.len() >= UNFINISHED_MAX && !participants.is_empty()).then_some(Answer::Full)
+    }
+
     /// Commits a transaction whose home is this group, unless a call is refused (rule 3).
     fn commit<S: AnyState + ?Sized>(
         &mut self,
@@ -433,11 +455,8 @@ impl TransactionTable {
         calls: &[Call],
     ) -> Result<Answer, Blocked> {
         let position = site.position;
-        if self.is_too_late_to_commit(position.now, id, expires) {
-            return Ok(Answer::Expired);
-        }
-        if self.committed.len() >= UNFINISHED_MAX && !participants.is_empty() {
-            return Ok(Answer::Full);
+        if let Some(refusal) = self.refusal_to_commit(position.now, (id, expires, participants)) {
+            return Ok(refusal);
         }
         let parts = Parts::of_calls(state.state_type(), calls);
         if !calls.is_empty()

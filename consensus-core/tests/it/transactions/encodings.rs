@@ -67,6 +67,7 @@ fn command(random: &mut Random) -> TransactionCommand {
             calls: list(random, call),
             participants: list(random, participant),
             replies: bytes(random),
+            procedure: None,
         },
         2 => TransactionCommand::Finish { id, decision: decision(random) },
         3 => TransactionCommand::Forget { ids: list(random, self::id) },

@@ -246,6 +246,7 @@ pub(crate) fn commit(
         calls,
         participants,
         replies: Bytes::new(),
+        procedure: None,
     }
 }
 

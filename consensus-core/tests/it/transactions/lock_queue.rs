@@ -81,7 +81,16 @@ fn commit_that_waits() -> TransactionCommand {
     match commit(ID, vec![deposit("a", 1)], vec![]) {
         TransactionCommand::Commit { id, expires, key, calls, participants, replies, .. } => {
             let waits = true;
-            TransactionCommand::Commit { id, expires, waits, key, calls, participants, replies }
+            TransactionCommand::Commit {
+                id,
+                expires,
+                waits,
+                key,
+                calls,
+                participants,
+                replies,
+                procedure: None,
+            }
         }
         other => other,
     }

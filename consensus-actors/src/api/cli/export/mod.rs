@@ -14,6 +14,7 @@ use std::{
 use clap::Args;
 use consensus_core::{
     Outcome,
+    internal::stored_range,
     scan::{KeyRange, successor},
 };
 use serde::{Deserialize, de::IgnoredAny};
@@ -201,7 +202,7 @@ impl Export {
         kind: &'static HostedType,
         lines: &mut Lines<'_>,
     ) -> Result<Moment> {
-        let keys = KeyRange {
+        let mut keys = KeyRange {
             prefix: self.prefix.clone().unwrap_or_default(),
             start: self.key.as_ref().or(self.start.as_ref()).cloned().unwrap_or_default(),
             end: self.key.as_deref().map(successor).or_else(|| self.end.clone()),
@@ -211,13 +212,22 @@ impl Export {
             let message = format!("{:?} has a single state, so select no keys", self.group);
             return Err(Error::new(Code::InvalidArgument, message));
         }
+        let mut name = self.group.as_str();
+        if kind.is_keyspace() {
+            let table = name
+                .rsplit_once('.')
+                .filter(|(keyspace, _)| kind.table_named(keyspace, name).is_some());
+            let (keyspace, table) = table.ok_or_else(|| kind.without_table(name))?;
+            keys = stored_range(table, keys);
+            name = keyspace;
+        }
         let mut result = None;
         let machine = Surroundings::of_this_machine();
         let scratch = machine.path(path).join(format!("export-{}.tmp", machine.platform.random()?));
         // A deeply nested state needs the stack of such a thread.
         machine.platform.run_blocking_and_wait(&mut || {
             let write_line = &mut |line: &str| lines.write(line);
-            let export = BackupExport { name: &self.group, kind, keys: &keys, write_line };
+            let export = BackupExport { name, kind, keys: &keys, write_line };
             result = Some(if path.is_dir() {
                 export.run_on_seed(&machine.path(path), &scratch, &machine)
             } else {

@@ -15,7 +15,7 @@ use crate::{
         suggest::listed,
     },
     config::{
-        sharding::{group_name, group_of, is_part_of},
+        sharding::{group_in_family, group_name, is_part_of},
         table::IDEMPOTENCY_KEY_LIFETIME,
     },
 };
@@ -34,8 +34,10 @@ pub(super) struct Destination {
 impl Destination {
     pub(super) fn ask(options: &Import) -> Result<Self> {
         let (mut nodes, status) = answering_nodes(options.target.addresses()?)?;
-        let signature = ask_signature(&nodes[0], options)?;
-        let name = options.group.as_str();
+        let group_path = http::path(&["v1", "groups", &options.group]);
+        let interface: Interface = http::get_typed(&nodes[0], &group_path)?;
+        let signature = ask_signature(&nodes[0], &group_path, &interface, options)?;
+        let name = interface.keyspace.as_deref().unwrap_or(&options.group);
         let diagnoses: Diagnoses = http::get_typed(&nodes[0], "/v1/status?diagnose=true")?;
         let is_eventual = status
             .groups
@@ -49,7 +51,7 @@ impl Destination {
             only_node: is_eventual.then_some(status.node),
             signature,
             key_lifetime: shortest_key_lifetime(&diagnoses, name),
-            room: KeyRoom::of(&status, &diagnoses, name),
+            room: KeyRoom::of(&status, &diagnoses, name, interface.keyspace.is_some()),
             fingerprints: status.fingerprints,
         })
     }
@@ -81,9 +83,13 @@ fn answering_nodes(listed: Vec<Endpoint>) -> Result<(Vec<Endpoint>, NodeStatus)>
     Ok((nodes, status))
 }
 
-fn ask_signature(node: &Endpoint, Import { group, command, .. }: &Import) -> Result<Signature> {
-    let group_path = http::path(&["v1", "groups", group]);
-    let Interface { commands, keyed, .. } = http::get_typed(node, &group_path)?;
+fn ask_signature(
+    node: &Endpoint,
+    group_path: &str,
+    interface: &Interface,
+    Import { group, command, .. }: &Import,
+) -> Result<Signature> {
+    let Interface { ref commands, keyed, .. } = *interface;
     let document: Value = http::get_typed(node, "/openapi.json")?;
     let key = if keyed { "/keys/{key}" } else { "" };
     let path = format!("{group_path}{key}{}", http::path(&["commands", command]));
@@ -115,7 +121,10 @@ fn shortest_key_lifetime(diagnoses: &Diagnoses, name: &str) -> Duration {
 /// The room for idempotency keys in each group. It is empty for a sharded family, whose regions
 /// split before they are full.
 #[derive(Clone)]
-pub(super) struct KeyRoom(Vec<GroupRoom>);
+pub(super) struct KeyRoom {
+    groups: Vec<GroupRoom>,
+    is_keyspace: bool,
+}
 
 #[derive(Clone)]
 struct GroupRoom {
@@ -125,7 +134,7 @@ struct GroupRoom {
 }
 
 impl KeyRoom {
-    fn of(status: &NodeStatus, diagnoses: &Diagnoses, name: &str) -> Self {
+    fn of(status: &NodeStatus, diagnoses: &Diagnoses, name: &str, is_keyspace: bool) -> Self {
         let groups =
             Vec::from_iter(status.groups.iter().filter(|group| is_part_of(&group.name, name)));
         let room = |number| {
@@ -145,13 +154,13 @@ impl KeyRoom {
                 needed: 0,
             }
         };
-        Self((0..groups.len()).map(room).collect())
+        Self { groups: (0..groups.len()).map(room).collect(), is_keyspace }
     }
 
     pub(super) fn add_key_of(&mut self, state: &str) {
-        if !self.0.is_empty() {
-            let number = group_of(state, self.0.len());
-            self.0[number].needed += 1;
+        if !self.groups.is_empty() {
+            let number = group_in_family(self.is_keyspace.then_some(""), state, self.groups.len());
+            self.groups[number].needed += 1;
         }
     }
 
@@ -161,7 +170,7 @@ impl KeyRoom {
             |rate: NonZeroUsize| rate.get().saturating_mul(lifetime.as_secs() as usize);
         let at_once_max = rate.map_or(usize::MAX, per_lifetime);
         let is_too_small = |group: &&GroupRoom| group.needed.min(at_once_max) > group.free;
-        let Some(GroupRoom { name, free, needed }) = self.0.iter().find(is_too_small) else {
+        let Some(GroupRoom { name, free, needed }) = self.groups.iter().find(is_too_small) else {
             return Ok(());
         };
         let message = format!(

@@ -39,9 +39,10 @@ const START_OF_METADATA: &[u8] = b"\x83\xa4view";
 
 /// An export from a backup.
 pub(crate) struct BackupExport<'a> {
-    /// The group or family.
+    /// The group, family or keyspace.
     pub(crate) name: &'a str,
     pub(crate) kind: &'static HostedType,
+    /// The stored keys.
     pub(crate) keys: &'a KeyRange,
     pub(crate) write_line: &'a mut dyn FnMut(&str) -> io::Result<()>,
 }

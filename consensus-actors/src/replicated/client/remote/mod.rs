@@ -45,7 +45,7 @@ use std::{
     path::PathBuf, pin::Pin, sync::Arc, time::Duration,
 };
 
-use consensus_core::GroupId;
+use consensus_core::{GroupId, Interface};
 use tokio::{runtime::Handle, sync::oneshot};
 
 pub(crate) use self::{config::ClientConfig, connection_task::ConnectionTask};
@@ -72,7 +72,12 @@ use crate::{
         tls::Tls,
         transport::{Dialer, client_handshake::Greeting},
     },
-    replicated::{KeyedState, Replicated, client::Client, family::Family},
+    replicated::{
+        KeyedState, Replicated,
+        client::Client,
+        family::Family,
+        keyspace::{Keyspace, Partition},
+    },
     surroundings::{Surroundings, network::Network},
 };
 
@@ -207,8 +212,14 @@ impl<S: Replicated> Connecting<S> {
         self
     }
 
-    /// Connects to the group, or to each group of the family.
-    async fn connect(self, is_family: bool) -> Result<Sinks> {
+    /// Connects to the group, or to each group of the family. They must offer `interface`, in which
+    /// `optional` finds the optional arguments.
+    async fn connect(
+        self,
+        is_family: bool,
+        interface: Interface,
+        optional: fn(&str) -> &'static [&'static str],
+    ) -> Result<Sinks> {
         let tls = self.read_certificates()?;
         let network = Dialer::new(Arc::clone(&self.surroundings.network), tls.as_ref());
         let keys = self.read_keys()?;
@@ -217,8 +228,8 @@ impl<S: Replicated> Connecting<S> {
             let message = "a client needs the address of at least one node's peer port";
             return Err(Error::new(Code::Config, message));
         }
-        let greeting = Greeting::of(&self.group, S::NAME, S::INTERFACE, S::optional_arguments)
-            .for_cluster(self.cluster);
+        let greeting =
+            Greeting::of(&self.group, S::NAME, interface, optional).for_cluster(self.cluster);
         let config = ClientConfig {
             name: self.group.as_str().into(),
             group: GroupId::named(&self.group),
@@ -246,7 +257,22 @@ impl<S: KeyedState> Connecting<S> {
     /// [`Code::OtherType`] if the group has a single state, and the errors of
     /// [`Client::connect`].
     pub async fn family(self) -> Result<Family<S>> {
-        Ok(Family::of_groups(self.connect(true).await?.into_iter().map(Client::of_sink).collect()))
+        const { assert!(!S::IS_PARTITION, "this is a partition: connect with `.keyspace()`") };
+        let groups = self.connect(true, S::INTERFACE, S::optional_arguments).await?;
+        Ok(Family::of_groups(groups.into_iter().map(Client::of_sink).collect()))
+    }
+}
+
+impl<P: Partition> Connecting<P> {
+    /// Connects to each group of a keyspace:
+    /// `ShopClient::connect(addresses, "shop").keyspace().await?`.
+    ///
+    /// # Errors
+    /// Those of [`Connecting::family`].
+    pub async fn keyspace(self) -> Result<Keyspace<P>> {
+        let state = P::keyspace_type();
+        let groups = self.connect(true, state.interface, state.optional_arguments).await?;
+        Ok(Keyspace::of_groups(groups.into_iter().map(Client::of_sink).collect()))
     }
 }
 
@@ -374,6 +400,8 @@ impl<S: Replicated> IntoFuture for Connecting<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async { Ok(Client::of_sink(self.connect(false).await?.remove(0)).into()) })
+        const { assert!(!S::IS_PARTITION, "this is a partition: connect with `.keyspace()`") };
+        let groups = self.connect(false, S::INTERFACE, S::optional_arguments);
+        Box::pin(async { Ok(Client::of_sink(groups.await?.remove(0)).into()) })
     }
 }

@@ -17,7 +17,7 @@ use super::{
     lookups::{find_transaction, look_up},
     model::{Effect, Key},
     name_calls::NameCaller,
-    operator, payments,
+    operator, partitions, payments,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
     program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
     reads::{read_at_any_level, write_and_read_everywhere},
@@ -161,6 +161,9 @@ impl Callers {
                 let machine = client_machine(FIRST_NAME_CLIENT + service.generation + client);
                 tasks.push(spawn(new_caller().call_names_from(machine)));
             }
+        }
+        if plan.has_keyspace {
+            tasks.extend(partitions::start_callers(service, &must_stop, &mut random));
         }
         let mut endless_tasks = Vec::new();
         if plan.has_trips {

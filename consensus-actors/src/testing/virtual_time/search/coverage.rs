@@ -104,6 +104,8 @@ const ENOUGH: &[(&str, u64)] = &[
     ("power lost before a sync", 100),
     ("power lost during a join", 6),
     ("power lost during checkpoints", 100),
+    ("procedure", 3_000),
+    ("procedure after other calls", 3_000),
     ("query", 4_000),
     ("read after a token", 4_000),
     ("read after a token of an external client", 1_000),

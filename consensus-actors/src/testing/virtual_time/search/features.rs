@@ -33,13 +33,14 @@ pub(super) enum Feature {
     CarelessRelease,
     KeyMistakes,
     BadCalls,
+    Keyspace,
 }
 
 /// Pairs of features, each with the lower one first.
 pub(super) type Pairs = BTreeSet<[Feature; 2]>;
 
 impl Feature {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Sharding,
         Self::Disk,
         Self::Update,
@@ -53,6 +54,7 @@ impl Feature {
         Self::CarelessRelease,
         Self::KeyMistakes,
         Self::BadCalls,
+        Self::Keyspace,
     ];
 
     fn own_random(self, seed: u64) -> Random {
@@ -90,6 +92,7 @@ impl Feature {
             Self::CarelessRelease => plan.next_release = Some(random.pick(&Change::ALL)),
             Self::KeyMistakes => plan.key_mistakes = KeyMistake::choose(plan.protocol, random),
             Self::BadCalls => plan.has_bad_calls = true,
+            Self::Keyspace => plan.has_keyspace = true,
         }
     }
 
@@ -108,6 +111,7 @@ impl Feature {
             Self::CarelessRelease => plan.next_release.is_some(),
             Self::KeyMistakes => !plan.key_mistakes.is_empty(),
             Self::BadCalls => plan.has_bad_calls,
+            Self::Keyspace => plan.has_keyspace,
         }
     }
 }
@@ -128,7 +132,7 @@ fn without_refused(protocol: Protocol, features: &[Feature]) -> Vec<Feature> {
     let is_sharded = can_shard && features.contains(&Feature::Sharding);
     let is_accepted = |feature: &Feature| match feature {
         Feature::Sharding => can_shard,
-        Feature::Disk => trusts_nodes && !protocol.is_leaderless(),
+        Feature::Disk | Feature::Keyspace => trusts_nodes && !protocol.is_leaderless(),
         // In a cluster with keys, each node stores all groups.
         Feature::KeyMistakes => !is_sharded,
         // PBFT has no sinks, which run the steps.

@@ -20,8 +20,8 @@
 //! 7. Callers make requests that the cluster must refuse (`refusals.rs`).
 //! 8. The faults that have ended must have no effect any more (`aftermath.rs`).
 //!
-//! Workflows (`workflows/`) and erasures (`erasure/`) go on whenever the callers work. Archivers
-//! follow the first cluster until its frozen faults have been checked (`archives/`).
+//! Workflows (`workflows/`), erasures (`erasure/`) and procedures (`partitions/`) go on whenever the
+//! callers work. Archivers follow the first cluster until its frozen faults have been checked (`archives/`).
 //!
 //! A few seeds choose a lean cluster instead. Its faults last much longer (`long_run.rs`), or
 //! callers overload it while its services hang (`overload/`).
@@ -56,6 +56,7 @@ mod on_disk;
 mod operator;
 mod overload;
 mod owners;
+mod partitions;
 mod payments;
 mod plan;
 mod program;
@@ -185,6 +186,9 @@ async fn check_without_faults(service: &Rc<Service>, told: containment::Told, ra
     rest::await_service(service).await;
     told.check(service).await;
     workflows::check(service).await;
+    if service.plan.has_keyspace {
+        partitions::check(service).await;
+    }
     if service.plan.has_people {
         erasure::check(service, random).await;
     }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::testing::virtual_time::name_list::digest;
 
-/// An account, or the list of names.
+/// An account, the list of names, or a till of the keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) family: usize,
@@ -45,7 +45,10 @@ impl fmt::Debug for Key {
         if *self == Self::NAMES {
             return f.write_str(NAMES);
         }
-        write!(f, "{}/k{:02}", FAMILIES[self.family], self.number)
+        match FAMILIES.get(self.family) {
+            Some(family) => write!(f, "{family}/k{:02}", self.number),
+            None => write!(f, "tills/{}/{}", self.family, self.number),
+        }
     }
 }
 

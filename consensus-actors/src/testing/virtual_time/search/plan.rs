@@ -129,6 +129,7 @@ pub(super) struct Plan {
     pub(super) has_name_list: bool,
     pub(super) has_trips: bool,
     pub(super) has_workflows: bool,
+    pub(super) has_keyspace: bool,
     /// Whether the nodes host the families whose values are erased.
     pub(super) has_people: bool,
     pub(super) has_archive: bool,
@@ -275,6 +276,7 @@ impl Plan {
             has_name_list: false,
             has_trips: false,
             has_workflows: false,
+            has_keyspace: false,
             has_people: false,
             has_archive: false,
             has_meters: false,

@@ -11,7 +11,7 @@ use std::{
 };
 
 use consensus_actors::{
-    Family, Result, Storage,
+    Family, Keyspace, Result, Storage,
     effects::{Sink, Target},
     eventual::{Counter, LastWrite},
     prelude::*,
@@ -23,6 +23,7 @@ use super::{
     desks::Desks,
     erasure::People,
     overload::market::{self, Market, Suppliers},
+    partitions::{self, program::Shop},
     payments::{self, CHARGE, INVOICE, Provider, Report},
     plan::Plan,
     tours::{Stay, Tour},
@@ -383,6 +384,7 @@ pub(super) struct Handles {
     pub(super) theatre: Option<Theatre>,
     pub(super) people: Option<People>,
     pub(super) fields: Option<Fields>,
+    pub(super) shops: Option<Keyspace<Shop>>,
 }
 
 /// Hosts everything, as the `main` of a program would.
@@ -404,6 +406,7 @@ pub(super) async fn host(
         theatre: None,
         people: None,
         fields: None,
+        shops: None,
     };
     if !plan.is_lean {
         host_bank(&mut handles, release, Arc::clone(&outside)).await?;
@@ -414,6 +417,9 @@ pub(super) async fn host(
     }
     if plan.has_meters {
         super::meters::host(node, &plan, release).await?;
+    }
+    if plan.has_keyspace {
+        handles.shops = Some(partitions::program::host(node, release).await?);
     }
     if plan.has_bad_calls {
         handles.fields = Some(Fields::host(node, &plan, release).await?);

@@ -16,6 +16,7 @@ use super::{
     model::{Key, Model},
     observer::{self, Observer},
     owners::Owners,
+    partitions::history::History,
     plan::{COMMAND_BYTES, LEAN_HEARTBEAT, LONG_KEY_BYTES, Plan},
     program::{self, FAMILIES, Handles, Release, SharedOutside},
     rest::eventually,
@@ -108,6 +109,7 @@ pub(super) struct Service {
     pub(super) plan: Rc<Plan>,
     pub(super) machines: Rc<Machines>,
     pub(super) model: Rc<RefCell<Model>>,
+    pub(super) tills: Rc<RefCell<History>>,
     pub(super) outside: SharedOutside,
     pub(super) agency: Agency,
     pub(super) observer: RefCell<Observer>,
@@ -155,6 +157,7 @@ impl Service {
             agency: Agency::open(&machines, random),
             machines,
             model: Rc::default(),
+            tills: Rc::default(),
             outside: SharedOutside::default(),
             observer: RefCell::default(),
             owners: RefCell::default(),
@@ -177,12 +180,14 @@ impl Service {
     ) -> Rc<Self> {
         let release =
             Release { is_outdated: false, lacks_family: false, ..self.latest_release.get() };
+        self.tills.borrow_mut().begin_new_cluster(self.plan.ending);
         let successor = Self {
             founders: (0..self.plan.nodes.min(4)).map(|_| self.new_id()).collect(),
             next_id: self.next_id.clone(),
             plan: Rc::new(plan),
             machines: Rc::clone(&self.machines),
             model: Rc::clone(&self.model),
+            tills: Rc::clone(&self.tills),
             outside: Arc::clone(&self.outside),
             // Restored trips may be at earlier steps, which the old agency would refuse.
             agency: Agency::open(&self.machines, Random::new(self.machines.moment())),

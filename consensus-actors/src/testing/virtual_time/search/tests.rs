@@ -36,7 +36,8 @@ const SEEDS_FOR_A_BUG: u64 = 20_000;
 const STACK_BYTES: usize = 64 << 20;
 
 /// Each of these adds much work or a whole phase to a run.
-const SLOW_FEATURES: [Feature; 8] = [
+const SLOW_FEATURES: [Feature; 9] = [
+    Feature::Keyspace,
     Feature::Trips,
     Feature::Workflows,
     Feature::Erasure,
@@ -191,6 +192,15 @@ fn seed_with_workflows_erasures_and_an_archive_passes() {
             && !plan.has_keys();
         let is_small = plan.nodes == 3 && plan.storage_memory.is_none() && !plan.has_many_regions;
         plan.has_workflows && plan.has_people && is_restored && has_no_phases && is_small
+    }));
+}
+
+#[test]
+fn seed_with_procedures_and_splits_passes() {
+    check_seeds(first_seed_with(|plan| {
+        let mut others = SLOW_FEATURES.iter().filter(|feature| **feature != Feature::Keyspace);
+        let is_small = plan.nodes == 3 && !others.any(|feature| feature.is_in(plan));
+        plan.has_keyspace && plan.sharding != Sharding::Fixed && !plan.has_many_regions && is_small
     }));
 }
 

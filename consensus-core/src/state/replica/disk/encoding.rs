@@ -161,7 +161,7 @@ impl StoredStates {
 }
 
 /// Returns the form and the encoded state.
-fn split_row(row: &[u8]) -> (u32, &[u8]) {
+pub(super) fn split_row(row: &[u8]) -> (u32, &[u8]) {
     row.split_first_chunk().map_or((0, row), |(form, state)| (u32::from_le_bytes(*form), state))
 }
 

@@ -7,6 +7,7 @@
 //! * This file runs commands and queries.
 //! * `encoding.rs` converts between rows, states and snapshots.
 //! * `pieces.rs` stores a large state in several rows.
+//! * `reader.rs` reads the rows of a keyspace for its procedures.
 //! * `upkeep.rs` has the passes over all states that run in the background.
 //! * `head.rs` stores the rest of a replica, and has the methods that hosts call.
 //! * `prediction.rs` names the rows that a call will read.
@@ -17,6 +18,7 @@ mod invariants;
 pub(super) mod key_rows;
 mod pieces;
 pub(crate) mod prediction;
+mod reader;
 pub(crate) mod upkeep;
 
 use std::{
@@ -243,7 +245,9 @@ impl StoredStates {
         state.changes += 1;
         // The steps must not take more memory than the state, since only that is counted.
         let pending_bytes = state.steps.bytes().max(state.changes * BYTES_PER_COMMAND);
-        if lacks_steps || pending_bytes >= state.row_bytes() || self.is_undercounted(&state) {
+        // Procedures read rows, so these must never be outdated.
+        let is_due = self.state_type.keyspace.is_some() || pending_bytes >= state.row_bytes();
+        if lacks_steps || is_due || self.is_undercounted(&state) {
             // The next checkpoint reports an error, unless a command repairs the state before.
             self.store(key, state).ok();
         } else {

@@ -21,7 +21,13 @@ use std::{
 use bytes::{Buf, Bytes};
 
 use super::StoredStates;
-use crate::{base::hash::sha256, state::any_state::Buffer};
+use crate::{
+    base::hash::sha256,
+    state::{
+        any_state::Buffer,
+        rows::{RowLimits, RowTable},
+    },
+};
 
 const IN_PIECES: u8 = 0xc1;
 
@@ -184,13 +190,13 @@ impl StoredStates {
 
     /// Returns the encoded family that the pieces of a key have. A missing piece is a failed read.
     pub(super) fn read_pieces(&self, key: &str, size: RowSize) -> impl BufRead {
-        PieceReader::new(self.stored_pieces(key, size))
+        read_pieces(&self.pieces, self.limits, key, size)
     }
 
     /// Replaces the pieces of a key, but writes only those that differ. Returns their number.
     pub(super) fn write_pieces(&self, key: &str, pieces: Pieces, former: RowSize) -> u32 {
         let hash = hash_of(key);
-        let mut former_pieces = self.stored_pieces(key, former);
+        let mut former_pieces = stored_pieces(&self.pieces, self.limits, key, former);
         let mut count = 0;
         for piece in pieces.full.into_iter().chain([pieces.last]) {
             let is_unchanged = former_pieces.next().is_some_and(|former| former == piece);
@@ -213,16 +219,31 @@ impl StoredStates {
             self.pieces.remove(&piece_key(&hash, number));
         }
     }
+}
 
-    fn stored_pieces(&self, key: &str, size: RowSize) -> impl Iterator<Item = Bytes> {
-        let hash = hash_of(key);
-        let is_cached = size.bytes <= self.limits.cached_state_bytes;
-        (0..size.pieces).map_while(move |number| {
-            let key = piece_key(&hash, number);
-            let piece = if is_cached { self.pieces.get(&key) } else { self.pieces.peek(&key) };
-            self.pieces.fail_if_none(piece)
-        })
-    }
+/// Does what [`StoredStates::read_pieces`] does, with the table of pieces.
+pub(super) fn read_pieces(
+    table: &RowTable,
+    limits: RowLimits,
+    key: &str,
+    size: RowSize,
+) -> impl BufRead {
+    PieceReader::new(stored_pieces(table, limits, key, size))
+}
+
+fn stored_pieces(
+    table: &RowTable,
+    limits: RowLimits,
+    key: &str,
+    size: RowSize,
+) -> impl Iterator<Item = Bytes> {
+    let hash = hash_of(key);
+    let is_cached = size.bytes <= limits.cached_state_bytes;
+    (0..size.pieces).map_while(move |number| {
+        let key = piece_key(&hash, number);
+        let piece = if is_cached { table.get(&key) } else { table.peek(&key) };
+        table.fail_if_none(piece)
+    })
 }
 
 fn hash_of(key: &str) -> [u8; 32] {

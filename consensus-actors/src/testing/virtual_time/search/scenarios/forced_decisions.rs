@@ -64,6 +64,7 @@ fn forced_decision_cannot_contradict_a_known_one() {
             calls: Vec::new(),
             participants: vec![Participant::Service("absent".into())],
             replies: Bytes::new(),
+            procedure: None,
         };
         node.transactions.send_to_group(GroupId::named(NAMES), &commit, None).await.unwrap();
         assert_eq!(

@@ -135,6 +135,7 @@ fn ways_to_spread() -> [(&'static str, Vec<Bytes>); 5] {
         calls,
         participants: Vec::new(),
         replies: Bytes::new(),
+        procedure: None,
     };
     [
         ("messages", vec![operation(None, "mail", &[])]),

@@ -206,6 +206,7 @@ fn discarded_writes_are_reported() {
             calls: vec![Call::Command(operation(None, "pay", &[]))],
             participants: Vec::new(),
             replies: Bytes::new(),
+            procedure: None,
         };
         send(&service.running(1), ORDER, commit.to_request()).await.expect("the group serves");
         await_finding(&service, "new field `is_paid`").await;
