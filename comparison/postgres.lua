@@ -1,4 +1,4 @@
--- The requests of `comparison/postgres` to the bank, for wrk.
+-- The requests of `comparison/postgres` to the bank and the ledger, for wrk.
 
 ---@type integer, integer, string, string, integer, integer
 local seed, accounts, call, key_form, busy_percent, busy_accounts
@@ -7,6 +7,7 @@ local sent = 0
 local REQUEST = "POST %s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n%s"
 local CALL = '{"group":"bank","key":"%%d","call":"%s","arguments":{"cents":1}}'
 local TRANSFER = '{%s"calls":[' .. CALL:format("withdraw") .. "," .. CALL:format("deposit") .. "]}"
+local PROCEDURE = '{"id":"%08x-0000-4000-8000-%012x","transfer":{"from":"%d","to":"%d","cents":1}}'
 
 ---@param args string[] the values of the variables above, in their order
 function init(args)
@@ -31,17 +32,12 @@ function request()
     return REQUEST:format("/v1/groups/bank/keys/" .. payee .. "/commands/deposit", "", #body, body)
   end
   local payer = math.random(busy_accounts + 1, accounts)
+  if call == "procedure" then
+    local body = PROCEDURE:format(seed, sent, payer, payee)
+    return REQUEST:format("/v1/groups/ledger/keys/acme/commands/transfer", "", #body, body)
+  end
   local scope = key_form == "scoped" and string.format('"scope":"bank/%d",', payer) or ""
   local body = TRANSFER:format(scope, payer, payee)
   local header = key_form ~= "none" and string.format("Idempotency-Key: %08x-0000-4000-8000-%012x\r\n", seed, sent) or ""
   return REQUEST:format("/v1/transactions", header, #body, body)
-end
-
----@param summary table
----@param latency table
-function done(summary, latency)
-  local errors = 0
-  for _, count in pairs(summary.errors) do errors = errors + count end
-  print(string.format('{"rate":%.0f,"p99":%.3f,"errors":%d}',
-    summary.requests / summary.duration * 1e6, latency:percentile(99) / 1e3, errors))
 end

@@ -11,6 +11,7 @@ use crate::{
         recovery::{self, Log},
         snapshot::{self, Copied, Shared},
     },
+    ledger,
     map::Map,
     sagas, transfers,
 };
@@ -40,6 +41,8 @@ pub(crate) enum HostedGroups {
     Effects,
     /// Accounts
     Bank,
+    /// A keyspace with accounts and transfers
+    Ledger,
     /// The entries of a map, in an eventual family
     Eventual,
 }
@@ -59,6 +62,7 @@ impl HostedGroups {
             Self::Eventual => eventual::host(node).await.map(drop),
             Self::Effects => crate::effects::host(node).await.map(drop),
             Self::Bank => transfers::host(node).await.map(drop),
+            Self::Ledger => ledger::host(node).await.map(drop),
         }
     }
 
@@ -83,6 +87,7 @@ impl HostedGroups {
             Self::Shared => "shared",
             Self::Sagas => "sagas",
             Self::Bank => "bank",
+            Self::Ledger => "ledger",
             Self::Effects => "effects",
             Self::Eventual => "eventual",
         }

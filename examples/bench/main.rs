@@ -15,6 +15,7 @@ mod eventual;
 mod floor;
 mod growth;
 mod hosted_groups;
+mod ledger;
 mod load;
 mod map;
 mod memory;

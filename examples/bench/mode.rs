@@ -5,7 +5,7 @@ use consensus_actors::{Capability, Protocol, Result};
 
 use crate::{
     cluster::Setup,
-    decide, durable, effects, eventual, floor, growth,
+    decide, durable, effects, eventual, floor, growth, ledger,
     load::VALUE_BYTES,
     map::Level,
     memory, overload, pbft, refusals, remote, replica,
@@ -61,6 +61,12 @@ pub(crate) enum Mode {
     Transfers,
     /// The same, where half of the transfers use one of ten accounts
     TransfersSkewed,
+    /// Transfers with ids between the accounts of one partition, as procedures
+    Ledger,
+    /// The same transfers in lists of a thousand
+    LedgerLists,
+    /// The transfers of `ledger` at 1, 3 and 10 times the rate that the clients reach
+    LedgerOverload,
     /// Transfers with idempotency keys at 1, 3 and 10 times the rate that the clients reach
     Overload,
     /// The transfers of `transfers` in the database at `DATABASE_URL`, without this framework
@@ -94,6 +100,9 @@ impl Mode {
             Self::Pbft | Self::Eventual | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
             Self::EventualCut | Self::Sessions | Self::Payload1K | Self::Payload64K => &[64],
             Self::Overload => &[128],
+            Self::Ledger => &[1, 256],
+            Self::LedgerLists => &[4],
+            Self::LedgerOverload => &[256],
             Self::Groups100 => &[10],
             Self::Threads => &[1024],
             Self::Replica | Self::Refusals => &[1, 64],
@@ -129,30 +138,35 @@ impl Mode {
     /// Returns whether the mode can measure a protocol.
     pub(crate) fn supports(self, protocol: Protocol) -> bool {
         let needs_leases = matches!(self, Self::ReadLease | Self::Replica);
-        let needs_leader =
-            matches!(self, Self::Events | Self::Timers | Self::Recovery | Self::SnapshotGb);
+        let needs_leader = self.uses_keyspace()
+            || matches!(self, Self::Events | Self::Timers | Self::Recovery | Self::SnapshotGb);
         (!protocol.is_byzantine() || self.supports_pbft())
             && (!needs_leases || protocol.has(Capability::Leases))
             && (!needs_leader || protocol.has(Capability::Leader))
     }
 
+    fn uses_keyspace(self) -> bool {
+        matches!(self, Self::Ledger | Self::LedgerLists | Self::LedgerOverload)
+    }
+
     fn supports_pbft(self) -> bool {
-        !matches!(
-            self,
-            Self::Events
-                | Self::Timers
-                | Self::Replica
-                | Self::Eventual
-                | Self::EventualCut
-                | Self::Sessions
-                | Self::Threads
-                | Self::SagasAlone
-                | Self::Decide
-                | Self::GrowthLog
-                | Self::IdleGroups
-                | Self::Recovery
-                | Self::SnapshotGb
-        )
+        !self.uses_keyspace()
+            && !matches!(
+                self,
+                Self::Events
+                    | Self::Timers
+                    | Self::Replica
+                    | Self::Eventual
+                    | Self::EventualCut
+                    | Self::Sessions
+                    | Self::Threads
+                    | Self::SagasAlone
+                    | Self::Decide
+                    | Self::GrowthLog
+                    | Self::IdleGroups
+                    | Self::Recovery
+                    | Self::SnapshotGb
+            )
     }
 
     /// Runs the measurement.
@@ -187,7 +201,10 @@ impl Mode {
             }
             #[cfg(feature = "postgres")]
             Self::TransfersPostgres => transfers::postgres::measure(setup, report)?,
-            Self::Overload => overload::measure(setup, report)?,
+            Self::Overload => overload::of_transactions(setup, report)?,
+            Self::Ledger => report.add(ledger::singles(setup)?),
+            Self::LedgerLists => report.add(ledger::lists(setup)?),
+            Self::LedgerOverload => overload::of_procedures(setup, report)?,
             Self::Decide => decide::measure(setup, report)?,
             Self::FloorDurable => report.add_all(floor::disk::rows(setup)?),
             Self::FloorMpsc => report.add_all(floor::channel::rows(setup).into()),

@@ -16,7 +16,8 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 
 use crate::{
-    cluster::{Setup, run_clients},
+    cluster::{LeaderCluster, Setup, run_clients},
+    ledger,
     load::{Load, key},
     report::{Report, Span, rounded},
     transfers::{self, Account},
@@ -25,6 +26,8 @@ use crate::{
 const FACTORS: [f64; 3] = [1.0, 3.0, 10.0];
 
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+const CALLS_IN_A_TURN: u64 = 16;
 
 /// Numbers the transfers of all runs, so that each has a new idempotency key.
 static TRANSFERS: AtomicU64 = AtomicU64::new(0);
@@ -63,46 +66,64 @@ async fn transfer(bank: Family<Account>, payees: Payees, timeout: Duration) -> R
         .map(drop)
 }
 
-pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
+pub(crate) fn of_transactions(setup: &Setup<'_>, report: &mut Report) -> Result {
     let cluster = transfers::start_bank(setup)?;
-    let bank = &cluster.hosted;
-    for payees in [Payees::Many, Payees::One] {
-        let load = Load::begin(setup.span.warm_up, setup.span.measured);
-        let tally = run_clients(setup.clients, |number| {
-            let bank = bank.clone();
-            let call = move |_| transfer(bank.clone(), payees, 20 * TIMEOUT);
-            (cluster.arbiter(), Arc::clone(&load).client(number, call))
-        });
-        let (closed_loop_rate, ..) = tally.figures(&load);
-        for factor in FACTORS {
-            // On the node's thread, the callers would slow down together with the node.
-            let offering = offer(bank, payees, factor * closed_loop_rate, setup.span);
-            let counts = actix_rt::System::new().block_on(offering);
-            let counts = counts.borrow();
-            let per_second =
-                |calls: u64| (calls as f64 / setup.span.measured.as_secs_f64()).round();
-            let completed = per_second(counts.latencies.len());
-            report.add_figures(json!({
-                "mode": "overload",
-                "protocol": setup.replication.name(),
-                "payees": format!("{payees:?}").to_lowercase(),
-                "load": factor,
-                "offered_per_s": per_second(counts.offered),
-                "completed_per_s": completed,
-                "of_closed_loop": rounded(completed / closed_loop_rate),
-                "refused_per_s": per_second(counts.refused),
-                "failed_per_s": per_second(counts.failed),
-                "p99_us": counts.latencies.value_at_quantile(0.99),
-            }));
-        }
+    for (name, payees) in [("many", Payees::Many), ("one", Payees::One)] {
+        let bank = cluster.hosted.clone();
+        let call = move |timeout| transfer(bank.clone(), payees, timeout);
+        measure(setup, &cluster, "overload", name, call, report);
     }
     Ok(())
 }
 
+pub(crate) fn of_procedures(setup: &Setup<'_>, report: &mut Report) -> Result {
+    let cluster = ledger::start(setup)?;
+    let tenant = cluster.hosted.clone();
+    let call = move |deadline| ledger::transfer(tenant.clone(), deadline);
+    measure(setup, &cluster, "ledger-overload", "many", call, report);
+    Ok(())
+}
+
+/// Measures `call`, which takes its timeout, at each factor.
+fn measure<H, F: Future<Output = Result> + Send + 'static>(
+    setup: &Setup<'_>,
+    cluster: &LeaderCluster<H>,
+    mode: &str,
+    payees: &str,
+    call: impl Fn(Duration) -> F + Clone + Send + 'static,
+    report: &mut Report,
+) {
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
+    let tally = run_clients(setup.clients, |number| {
+        let call = call.clone();
+        (cluster.arbiter(), Arc::clone(&load).client(number, move |_| call(20 * TIMEOUT)))
+    });
+    let (closed_loop_rate, ..) = tally.figures(&load);
+    for factor in FACTORS {
+        // On the node's thread, the callers would slow down together with the node.
+        let offering = offer(|| call(TIMEOUT), factor * closed_loop_rate, setup.span);
+        let counts = actix_rt::System::new().block_on(offering);
+        let counts = counts.borrow();
+        let per_second = |calls: u64| (calls as f64 / setup.span.measured.as_secs_f64()).round();
+        let completed = per_second(counts.latencies.len());
+        report.add_figures(json!({
+            "mode": mode,
+            "protocol": setup.replication.name(),
+            "payees": payees,
+            "load": factor,
+            "offered_per_s": per_second(counts.offered),
+            "completed_per_s": completed,
+            "of_closed_loop": rounded(completed / closed_loop_rate),
+            "refused_per_s": per_second(counts.refused),
+            "failed_per_s": per_second(counts.failed),
+            "p99_us": counts.latencies.value_at_quantile(0.99),
+        }));
+    }
+}
+
 /// Makes `rate` calls a second, and then waits until all have ended.
-async fn offer(
-    bank: &Family<Account>,
-    payees: Payees,
+async fn offer<F: Future<Output = Result> + 'static>(
+    new_call: impl Fn() -> F,
     rate: f64,
     span: Span,
 ) -> Rc<RefCell<Counts>> {
@@ -111,10 +132,15 @@ async fn offer(
     let began = Instant::now();
     let measured = began + span.warm_up..began + span.warm_up + span.measured;
     let mut due = began;
-    while Instant::now() < measured.end {
+    for number in (1_u64..).take_while(|_| Instant::now() < measured.end) {
         tokio::time::sleep_until(due.into()).await;
+        // Once this loop is late, it never sleeps. It would then spawn tasks faster than its thread
+        // polls them, and count calls that have not been made.
+        if number.is_multiple_of(CALLS_IN_A_TURN) {
+            tokio::task::yield_now().await;
+        }
         counts.borrow_mut().offered += u64::from(measured.contains(&Instant::now()));
-        let call = transfer(bank.clone(), payees, TIMEOUT);
+        let call = new_call();
         let counts = Rc::clone(&counts);
         let measured = measured.clone();
         actix_rt::spawn(async move {
