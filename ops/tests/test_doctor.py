@@ -10,8 +10,14 @@ from pathlib import Path
 from cluster import EXAMPLES, OPS, Case, cli, eventually, kill, run, start
 
 
-def await_finding(node, text):
-    return eventually(lambda: text in (said := node.cli("doctor", code=None)) and said)
+def await_finding(node, *texts):
+    """Returns the first output of `doctor` that has all texts."""
+
+    def ask():
+        said = node.cli("doctor", code=None)
+        return all(text in said for text in texts) and said
+
+    return eventually(ask)
 
 
 def await_unready(node, text):
@@ -29,7 +35,8 @@ class Doctor(Case):
         for node in wrong:
             (node.home / "clock-is-behind").touch()
         await_unready(first, "clocks")
-        self.assertIn("hits cannot commit", await_finding(first, "the clock of node 4 is 60."))
+        # During a view change, the finding is that the group has no leader.
+        await_finding(first, "the clock of node 4 is 60.", "hits cannot commit")
         for node in wrong:
             (node.home / "clock-is-behind").unlink()
         self.assertEqual(first.call("add", "hits", by=1), 2)
@@ -58,6 +65,8 @@ class Doctor(Case):
         await_finding(first, "node 1 has approved epoch 2, which is not in force yet")
         new = self.node(5, "counter", protocol="pbft", keys=Path("keys").resolve())
         new.start(join=first.peer, listen=new.peer)
+        # On a busy machine, a debug build takes longer to start than `replace` waits for it.
+        eventually(lambda: "started node=n5" in new.log())
         run("bash", "-ec", replace, env=environment)
         await_finding(first, "no findings")
         second.kill()
