@@ -45,7 +45,7 @@ pub use crate::{
         keyed::read_map_length,
         keyspace::{
             Keyspace, KeyspaceType, TableType, TableVisitor, Tables, check_key, is_of_partition,
-            partition_of, split_table, stored_key, stored_range,
+            partition_of, split_table, stored_key, stored_range, users_key,
         },
         replica::{
             disk::{

@@ -1,5 +1,5 @@
-//! Adds up the rows of a warehouse. Scans see different moments, so the sums agree only while nobody
-//! orders or pays.
+//! Adds up the rows of a warehouse. Scans see different moments, so the sums agree only while no
+//! order or payment runs.
 
 use consensus_actors::{Call, Family, KeyedState, Keyspace, Result, prelude::*, support::Reads};
 

@@ -25,9 +25,9 @@ pub(crate) fn group_of(key: &str, groups: usize) -> usize {
     (hash % groups.max(1) as u64) as usize
 }
 
-/// Does the same for a family that may be a `table` of a keyspace, where the partition counts.
-pub(crate) fn group_in_family(table: Option<&str>, key: &str, groups: usize) -> usize {
-    let partition = table.and_then(|_| key.split_once('/'));
+/// Does the same for a family that may be a table of a keyspace, where the partition counts.
+pub(crate) fn group_in_family(is_table: bool, key: &str, groups: usize) -> usize {
+    let partition = if is_table { key.split_once('/') } else { None };
     group_of(partition.map_or(key, |(partition, _)| partition), groups)
 }
 

@@ -8,7 +8,7 @@ use consensus_core::{
     GroupId,
     client::Ask,
     effects::{EffectCommand, Item},
-    internal::split_table,
+    internal::users_key,
     server::{Delivery, Receiver},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -136,8 +136,7 @@ impl Sender {
             self.check_takes_replies_for(state, message)?;
         }
         let (result, handled) = oneshot::channel();
-        let stored = message.key_text();
-        let key = if self.kind.is_keyspace() { split_table(&stored).1 } else { &stored }.to_owned();
+        let key = users_key(&message.key_text(), self.kind.is_keyspace()).to_owned();
         let id = item_id(self.root, message);
         let call = SinkCall { id, message: message.clone(), key, result };
         // If the handler is gone, `result` is dropped, which the next statement reports.

@@ -86,7 +86,7 @@ pub(crate) struct NamedFamily<'a> {
 impl NamedFamily<'_> {
     /// Returns the name of the group that has a caller's key.
     pub(crate) fn group_of(self, key: &str) -> String {
-        group_name(self.name, group_in_family(self.table, key, self.size), self.size)
+        group_name(self.name, group_in_family(self.table.is_some(), key, self.size), self.size)
     }
 }
 

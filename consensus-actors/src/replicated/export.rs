@@ -9,7 +9,7 @@ use std::{
 use consensus_core::{
     StateMachine,
     effects::EffectQuery,
-    internal::{ExportedState, split_table},
+    internal::{ExportedState, users_key},
     msgpack::Nils,
     replica::AnyState,
 };
@@ -86,7 +86,7 @@ impl HostedType {
         input: &mut dyn Read,
     ) -> Result<String> {
         let to_json = self.of_key(key.unwrap_or_default()).state_to_json;
-        let key = key.map(|key| if self.is_keyspace() { split_table(key).1 } else { key });
+        let key = key.map(|key| users_key(key, self.is_keyspace()));
         let converted = catch_unwind(AssertUnwindSafe(|| to_json(form, input)));
         let converted = converted.unwrap_or_else(|_| Err("converting it panics".to_owned()));
         let state = converted.map_err(|reason| not_exported(key, &reason))?;

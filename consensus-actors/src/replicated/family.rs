@@ -54,7 +54,7 @@ impl<S: KeyedState> Family<S> {
     }
 
     pub(super) fn client_of(&self, key: String) -> Client<S> {
-        let number = group_in_family(self.table, &key, self.groups.len());
+        let number = group_in_family(self.table.is_some(), &key, self.groups.len());
         let group = self.groups.get(number).expect("a family has a group for each number");
         Client::for_key(group, key)
     }

@@ -14,8 +14,8 @@ use consensus_core::{
     client::Ask,
     effects::EffectQuery,
     index::{KEY_ORDER, Order},
-    internal::{Demand, has_spent_read_budget, stored_range},
-    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, next_after, next_at, successor},
+    internal::{Demand, has_spent_read_budget, stored_range, users_key},
+    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, end_at, next_after, next_at, start_at},
     spans::{Layout, Span},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -131,11 +131,7 @@ impl<S: KeyedState> Scan<S> {
     /// Lists only keys in a range, such as `"a".."m"`.
     pub fn range<'a>(mut self, range: impl RangeBounds<&'a str>) -> Self {
         self.0.begin_at(range.start_bound().cloned());
-        self.0.range.end = match range.end_bound() {
-            Bound::Included(last) => Some(successor(last)),
-            Bound::Excluded(end) => Some((*end).to_owned()),
-            Bound::Unbounded => None,
-        };
+        self.0.range.end = end_at(range.end_bound().cloned());
         self
     }
 
@@ -292,12 +288,7 @@ impl ScanPlan {
 
     /// Moves the start of the range forward, and never back.
     pub(crate) fn begin_at(&mut self, start: Bound<&str>) {
-        let start = match start {
-            Bound::Included(first) => first.to_owned(),
-            Bound::Excluded(key) => successor(key),
-            Bound::Unbounded => return,
-        };
-        self.range.keep_from(start, Order::Ascending);
+        self.range.keep_from(start_at(start), Order::Ascending);
     }
 
     pub(crate) fn is_by_value(&self) -> bool {
@@ -358,7 +349,7 @@ impl ScanPlan {
                     }
                     bytes += key.len() + answer.len();
                     range.limit -= 1;
-                    items.push((without_table(table, key), answer));
+                    items.push((users_key(&key, table.is_some()).to_owned(), answer));
                 }
                 let Some(next) = page.next else { return Ok(Page { items, next: None }) };
                 let is_full = range.limit == 0 || bytes >= PAGE_BYTES;
@@ -369,14 +360,6 @@ impl ScanPlan {
             }
         }))
     }
-}
-
-/// Returns a stored key as the users of a family know it, which may be a `table` of a keyspace.
-pub(super) fn without_table(table: Option<&str>, mut key: String) -> String {
-    if let Some(table) = table {
-        key.replace_range(..=table.len(), "");
-    }
-    key
 }
 
 /// Returns the first keys of a range, merged from all groups that may have them. If a region no

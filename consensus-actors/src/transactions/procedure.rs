@@ -113,8 +113,9 @@ pub(super) fn key_of_procedure(key: CallersKey, position: usize) -> Result<Calle
 pub(super) fn check_input(branch: &Branch, replies: &[u8]) -> Result {
     let size = check_size(replies.len() + branch.bytes());
     size.map_err(|error| error.with_prefix("with the replies of the earlier calls, "))?;
-    let (Some(group), [Call::Command(procedure)]) = (branch.group(), &branch.calls[..]) else {
-        unreachable!("the branch has a procedure");
+    let group = branch.group().expect("a procedure runs in a group");
+    let [Call::Command(procedure)] = branch.calls.as_slice() else {
+        unreachable!("the procedure is the only call of its branch");
     };
     group.state.check_replies_of(procedure, replies).map_err(|reason| {
         let message = format!(

@@ -37,9 +37,8 @@ impl Replies {
 
     /// Returns the first `count` replies as a list in MessagePack.
     pub(super) fn as_list(&self, count: usize) -> Bytes {
-        const LIST_WITH_LONG_LENGTH: u8 = 0xdd;
-        let mut list = vec![LIST_WITH_LONG_LENGTH];
-        list.extend((count as u32).to_be_bytes());
+        let mut list = Vec::new();
+        rmp::encode::write_array_len(&mut list, count as u32).expect("a list takes any bytes");
         for reply in &self.0[..count] {
             list.extend_from_slice(reply.as_ref().expect("all earlier calls have voted"));
         }

@@ -1,6 +1,6 @@
 //! Lists the keys of a group in pages, and merges the pages of several groups.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,24 @@ pub const PAGE_KEYS_MAX: usize = PAGE_LIMIT.items;
 /// Returns the first text that sorts after `text`.
 pub fn successor(text: &str) -> String {
     format!("{text}\0")
+}
+
+/// Returns a lower bound as the [start](KeyRange::start) of a range.
+pub fn start_at(bound: Bound<&str>) -> String {
+    match bound {
+        Bound::Included(first) => first.to_owned(),
+        Bound::Excluded(key) => successor(key),
+        Bound::Unbounded => String::new(),
+    }
+}
+
+/// Returns an upper bound as the [end](KeyRange::end) of a range.
+pub fn end_at(bound: Bound<&str>) -> Option<String> {
+    match bound {
+        Bound::Included(last) => Some(successor(last)),
+        Bound::Excluded(end) => Some(end.to_owned()),
+        Bound::Unbounded => None,
+    }
 }
 
 /// Returns the first text that sorts after all texts with this prefix, if there is one.

@@ -179,6 +179,7 @@ fn client_follows_changes_of_the_members() {
             &Vec::from_iter(dead + 1..new),
         );
         cluster.run(new, command(&cluster, new, &[]));
+        cluster.await_log(new, &["started node="]);
         let replaced = ask(&cluster, 4, &["replace", &dead_id, &new_id, "--yes"]);
         assert_eq!(replaced.code, Some(0), "{replaced:?}");
         assert_eq!(add(&hits), total + 1 + dead as i64);

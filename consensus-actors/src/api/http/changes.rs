@@ -15,7 +15,7 @@ use crate::{
         Shared,
         operations::membership::{
             approvals, changes, list,
-            new_node::await_address,
+            new_node::{LAUNCH_TIMEOUT, await_address},
             request::{MemberRole, MembershipRequest},
         },
     },
@@ -85,7 +85,7 @@ impl ChangeArguments {
         if let Some(address) = &self.address {
             return Ok((id, address.clone()));
         }
-        let address = await_address(node, id).await.ok_or_else(|| {
+        let address = await_address(node, id, LAUNCH_TIMEOUT).await.ok_or_else(|| {
             let remedy = if node.identity.auth.is_some() {
                 "start the node with --join, and run `keys approve` here with the public.json that \
                  lists it"

@@ -6,7 +6,7 @@ use actix_web::HttpResponse;
 use consensus_core::{
     GroupId,
     effects::{EffectCommand, EffectQuery, Item, Kind, PAGE_LIMIT, Table},
-    internal::split_table,
+    internal::users_key,
 };
 use serde::Deserialize;
 
@@ -105,7 +105,7 @@ pub(super) async fn cancel_timer(request: Request) -> Result<HttpResponse> {
     let name_of_group = &request.path[0];
     // The timers of a keyspace are listed under their stored keys, which begin with a table.
     let is_keyspace = catalog.first_group(name_of_group)?.kind.is_keyspace();
-    let placed_by = key.as_deref().map(|key| if is_keyspace { split_table(key).1 } else { key });
+    let placed_by = key.as_deref().map(|key| users_key(key, is_keyspace));
     let group = catalog.group_of(name_of_group, placed_by)?;
     if group.protocol.is_byzantine() {
         return Err(Error::new(

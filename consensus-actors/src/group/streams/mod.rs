@@ -26,7 +26,7 @@ use bytes::Bytes;
 use consensus_core::replica::Versions;
 use consensus_core::{
     effects::{Item, Start},
-    internal::split_table,
+    internal::{split_table, users_key},
     replica::with_key_of,
     spans::{Span, SpanMap},
 };
@@ -223,8 +223,7 @@ impl Subscription {
 
     /// Returns the key of an event's state, as the program knows it.
     pub(crate) fn key_of(&self, event: &Item) -> String {
-        let stored = event.key_text();
-        if self.table.is_some() { split_table(&stored).1.to_owned() } else { stored.into_owned() }
+        users_key(&event.key_text(), self.table.is_some()).to_owned()
     }
 
     fn is_of_other_table(&self, event: &Item) -> bool {

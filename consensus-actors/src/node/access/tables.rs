@@ -34,7 +34,7 @@ pub(super) fn by_table<'a>(
         }
         Reach::Range { .. } | Reach::All => (None, Reach::All),
     };
-    // The cursor of a lookup has values of its index, whichever keys are wanted.
+    // The rule must see the index of each lookup, because the cursor reveals values of that index.
     let index = match &intent.index {
         Some(index) => Some(index.strip_prefix(table?)?.strip_prefix('.')?.to_owned()),
         None => None,

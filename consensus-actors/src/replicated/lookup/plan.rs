@@ -13,7 +13,7 @@ use consensus_core::{
     Outcome,
     effects::EffectQuery,
     index::{Definition, EntryPage, Lookup, LookupAnswer, Refusal, VALUE_BYTES_MAX, key_of_entry},
-    internal::stored_key,
+    internal::{stored_key, users_key},
     scan::PAGE_KEYS_MAX,
     spans::{Layout, Span},
 };
@@ -26,7 +26,7 @@ use crate::{
     group::calls::{pending_call::CallSink, router::Part},
     replicated::scan::{
         EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, blame_release, check_limit,
-        confirm_together, query_of, run_admitted, usual_share, without_table,
+        confirm_together, query_of, run_admitted, usual_share,
     },
 };
 
@@ -119,7 +119,8 @@ impl LookupPlan {
         let next =
             page.resume_after.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
         let entries = page.entries.into_iter();
-        let key_of = |entry: &str| without_table(self.roots[0].table(), key_of_entry(entry).into());
+        let is_table = self.roots[0].table().is_some();
+        let key_of = |entry: &str| users_key(key_of_entry(entry), is_table).to_owned();
         let items = entries.map(|(entry, answer)| (key_of(&entry), answer));
         Ok(Page { items: items.collect(), next })
     }

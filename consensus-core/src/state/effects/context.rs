@@ -13,7 +13,7 @@ use crate::{
     contract::{log::Index, process::GroupId},
     state::{
         items::Collected,
-        keyspace::split_table,
+        keyspace::users_key,
         request::{STATE_KEY_BYTES_MAX, with_key},
         state_machine::{Cx, StateMachine},
     },
@@ -41,7 +41,7 @@ impl<S: StateMachine> Cx<S> {
     /// name of the partition.
     pub fn key(&self) -> &str {
         let Collected { key, is_in_keyspace, .. } = &self.collected;
-        if *is_in_keyspace { split_table(key).1 } else { key }
+        users_key(key, *is_in_keyspace)
     }
 
     /// Returns a number that is higher than all that this state has got before, also after a

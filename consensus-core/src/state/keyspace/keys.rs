@@ -28,6 +28,11 @@ pub fn split_table(stored: &str) -> (&str, &str) {
     stored.split_once('/').unwrap_or(("", stored))
 }
 
+/// Returns a stored key as the user knows it. Only the keys of a keyspace differ from that.
+pub fn users_key(stored: &str, is_in_keyspace: bool) -> &str {
+    if is_in_keyspace { split_table(stored).1 } else { stored }
+}
+
 /// Returns the partition of a stored key. A text without a slash is a partition of its own: the
 /// idempotency key of a transaction has a position too.
 #[inline]

@@ -95,6 +95,12 @@ impl KeyspaceType {
         self.resolve(field).0.program.form()
     }
 
+    /// Returns whether the table of a stored key has indexes.
+    pub(crate) fn is_indexed(&self, stored: &str) -> bool {
+        let (name, _) = split_table(stored);
+        self.tables.iter().any(|table| table.name == name && !table.indexes.is_empty())
+    }
+
     fn is_key(&self, stored: &str) -> bool {
         let (table, key) = split_table(stored);
         let is_key = self.type_of(table).is_key;

@@ -24,7 +24,9 @@ mod scan;
 mod states;
 mod table;
 
-pub use keys::{check_key, is_of_partition, partition_of, split_table, stored_key, stored_range};
+pub use keys::{
+    check_key, is_of_partition, partition_of, split_table, stored_key, stored_range, users_key,
+};
 pub use kind::{KeyspaceType, TableType, TableVisitor, Tables};
 pub use run::PROCEDURE_KEYS_MAX;
 pub(crate) use run::{Changes, ReadState, Run, Source, StoredRows, Usage};

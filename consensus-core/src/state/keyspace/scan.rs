@@ -1,10 +1,6 @@
 //! Lists the keys of a table within a procedure or a query.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    ops::{Bound, RangeBounds},
-};
+use std::{collections::BTreeSet, fmt, ops::RangeBounds};
 
 use super::{
     run::PROCEDURE_KEYS_MAX,
@@ -12,7 +8,7 @@ use super::{
 };
 use crate::state::{
     rows::Order,
-    scan::{KeyRange, next_after, successor},
+    scan::{KeyRange, end_at, next_after, start_at},
     state_machine::StateMachine,
 };
 
@@ -39,16 +35,8 @@ impl<'a, S: StateMachine> TableScan<'a, S> {
 
     /// Lists only keys in a range, such as `"a".."m"`.
     pub fn range<'k>(mut self, range: impl RangeBounds<&'k str>) -> Self {
-        self.range.start = match range.start_bound() {
-            Bound::Included(first) => (*first).to_owned(),
-            Bound::Excluded(key) => successor(key),
-            Bound::Unbounded => String::new(),
-        };
-        self.range.end = match range.end_bound() {
-            Bound::Included(last) => Some(successor(last)),
-            Bound::Excluded(end) => Some((*end).to_owned()),
-            Bound::Unbounded => None,
-        };
+        self.range.start = start_at(range.start_bound().cloned());
+        self.range.end = end_at(range.end_bound().cloned());
         self
     }
 

@@ -48,6 +48,7 @@ pub(super) trait TableStates: Any + Send {
     fn family(&self) -> &dyn AnyState;
     fn family_mut(&mut self) -> &mut dyn AnyState;
     fn copy(&self, parts: Option<&Parts>) -> Box<dyn TableStates>;
+    fn visit_keys(&self, visit: &mut dyn FnMut(&str));
     /// Decodes the state of a key, and adds it.
     fn read_state(
         &mut self,
@@ -73,6 +74,10 @@ impl<S: StateMachine + Sync> TableStates for Arc<Keyed<S>> {
 
     fn copy(&self, parts: Option<&Parts>) -> Box<dyn TableStates> {
         Box::new(Self::new(self.copy_parts(parts.unwrap_or(&Parts::All))))
+    }
+
+    fn visit_keys(&self, visit: &mut dyn FnMut(&str)) {
+        self.states().keys().for_each(|key| visit(key));
     }
 
     fn read_state(
@@ -109,6 +114,11 @@ impl Keyspace {
     /// Returns the families of the tables that may have states.
     pub fn tables(&self) -> impl Iterator<Item = &dyn AnyState> {
         self.tables.iter().flatten().map(|states| states.family())
+    }
+
+    /// Visits all keys. Unlike `keys_from`, this allocates nothing.
+    pub(crate) fn visit_keys(&self, mut visit: impl FnMut(&str)) {
+        self.tables.iter().flatten().for_each(|states| states.visit_keys(&mut visit));
     }
 
     pub(super) fn typed_table<S: StateMachine>(&self, number: usize) -> Option<&Arc<Keyed<S>>> {
@@ -298,10 +308,10 @@ impl AnyState for Keyspace {
     fn take_states(&mut self, other: &mut dyn AnyState) {
         let other: &mut Self = (other as &mut dyn Any).downcast_mut().expect("both are in memory");
         if let Some(mut indexes) = self.indexes.0.take() {
-            for key in other.keys_from("") {
+            other.visit_keys(|key| {
                 indexes.begin_change(key, &|index, values| self.add_values(key, index, values));
                 indexes.end_change(key, &|index, values| other.add_values(key, index, values));
-            }
+            });
             self.indexes.0 = indexes.into();
         }
         for (own, taken) in self.tables.iter_mut().zip(&mut other.tables) {

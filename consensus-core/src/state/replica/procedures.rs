@@ -188,10 +188,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             self.note_lost_write(field);
         }
-        for key in deleted.iter().map(String::as_str).chain(written.keys_from("")) {
-            self.note_written(key);
-        }
+        written.visit_keys(|key| self.note_written(key));
         for key in &deleted {
+            self.note_written(key);
             self.machine.remove_state(key);
         }
         self.machine.take_states(&mut written);

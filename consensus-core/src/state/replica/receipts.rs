@@ -1,7 +1,7 @@
 //! Writes the leader's receipt, and compares another build's results with it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
@@ -10,6 +10,7 @@ use crate::{
     base::msgpack::Nils,
     state::{
         history::{Receipt, StateHashes, ValueHasher},
+        keyspace::split_table,
         parts::Parts,
     },
 };
@@ -71,18 +72,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns `None` if the states of two releases cannot be compared.
     fn hash_states(&self, skipped: &BTreeSet<String>, bytes_max: usize) -> Option<OwnStates> {
         let trusted_in = |key: &str| (self.state_type.of_key(key).description?.trusted_fields)();
-        let trusted = trusted_in("")?;
+        // The trusted fields by table. An ordinary family has only the table without a name.
+        let mut trusted = BTreeMap::from([("", Some(trusted_in("")?))]);
         if self.additions.may_have_more {
             return None;
         }
         let hashes = StateHashes { form: self.program.form(), ..StateHashes::default() };
         let mut own = OwnStates { hashes, has_early_write: false };
         for key in &self.history.unconfirmed.keys {
+            let table = self.state_type.keyspace.map_or("", |_| split_table(key).0);
+            let fields = trusted.entry(table).or_insert_with(|| trusted_in(key)).as_deref();
             // Copying and encoding run the user's code.
-            let add = AssertUnwindSafe(|| match self.state_type.keyspace {
-                Some(_) => self.add_state(&mut own, key, &trusted_in(key)?, bytes_max),
-                None => self.add_state(&mut own, key, &trusted, bytes_max),
-            });
+            let add = AssertUnwindSafe(|| self.add_state(&mut own, key, fields?, bytes_max));
             if skipped.contains(key) || !matches!(catch_unwind(add), Ok(Some(()))) {
                 own.hashes.skipped.insert(key.clone());
             }

@@ -159,7 +159,7 @@ impl KeyRoom {
 
     pub(super) fn add_key_of(&mut self, state: &str) {
         if !self.groups.is_empty() {
-            let number = group_in_family(self.is_keyspace.then_some(""), state, self.groups.len());
+            let number = group_in_family(self.is_keyspace, state, self.groups.len());
             self.groups[number].needed += 1;
         }
     }

@@ -22,6 +22,10 @@ use crate::{
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(3);
 const START_POLL: Duration = Duration::from_millis(100);
 
+/// How long a change without an address waits for the new node to report it. That process may have
+/// been launched just now, and a busy machine takes seconds to load a program.
+pub(crate) const LAUNCH_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Checks that the new node can be reached, has the expected id, waits to be added, and hosts the
 /// groups that it is to join. A member that does not work would weaken the quorum. The node may
 /// take `hosting_time` to host its groups.
@@ -57,7 +61,7 @@ pub(super) async fn check_new_node(
     check_release(node, &info, address)?;
     check_hosted(node, &info, address)?;
     // An answer is not signed. But a node that has called this one has proven its id.
-    if node.identity.auth.is_some() && await_address(node, id).await.is_none() {
+    if node.identity.auth.is_some() && await_address(node, id, START_TIMEOUT).await.is_none() {
         return refused(format!(
             "{id} at {address} has not proven its id here; give it this node's public.json and the \
              key that is listed there, and start it with --keys and --join"
@@ -161,12 +165,12 @@ pub(crate) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::Sort
 }
 
 /// Returns the address that a new node has reported. A node that has just started reports it soon.
-pub(crate) async fn await_address(node: &Shared, new: NodeId) -> Option<String> {
+pub(crate) async fn await_address(node: &Shared, new: NodeId, timeout: Duration) -> Option<String> {
     let began = Instant::now();
     loop {
         let reported = node.identity.peer_table.waiting().remove(&new);
         let address = reported.or_else(|| node.identity.addresses().remove(&new));
-        if address.is_some() || began.elapsed() >= START_TIMEOUT {
+        if address.is_some() || began.elapsed() >= timeout {
             return address;
         }
         tokio::time::sleep(START_POLL).await;

@@ -113,6 +113,10 @@ struct Decoded {
 }
 
 impl Decoded {
+    fn new(family: Box<dyn AnyState>, row: Option<&[u8]>) -> Self {
+        Self { family, row: row.map(RowSize::of), changes: 0, steps: Steps::default() }
+    }
+
     fn row_bytes(&self) -> usize {
         self.row.map_or(0, |row| row.bytes)
     }
@@ -194,12 +198,20 @@ impl StoredStates {
             Some(row) => self.decode_row(key, row),
             None => (self.state_type.default)(),
         };
-        Decoded {
-            family,
-            row: row.as_deref().map(RowSize::of),
-            changes: 0,
-            steps: Steps::default(),
+        Decoded::new(family, row.as_deref())
+    }
+
+    /// Does what `load` does for a state that is about to be replaced. Decoding is much of the cost
+    /// of a write, and only indexes need the former state.
+    fn load_for_replacing(&self, key: &str) -> Decoded {
+        let is_indexed = match self.state_type.keyspace {
+            Some(keyspace) => keyspace.is_indexed(key),
+            None => self.as_indexed().is_some(),
+        };
+        if is_indexed {
+            return self.load(key);
         }
+        Decoded::new((self.state_type.default)(), self.table.get(key.as_bytes()).as_deref())
     }
 
     /// Calls `read` with a family that has the present state of a key.
@@ -212,13 +224,21 @@ impl StoredStates {
 
     /// Returns a family with the state of a key, for a command to change.
     fn begin_change(&mut self, key: String) -> &mut dyn AnyState {
+        self.begin_change_with(key, Self::load)
+    }
+
+    fn begin_change_with(
+        &mut self,
+        key: String,
+        load: fn(&Self, &str) -> Decoded,
+    ) -> &mut dyn AnyState {
         self.end_change();
         let state = self.take_unencoded(&key).unwrap_or_else(|| {
             // The host frees memory only between entries, and one entry may change many states.
             if self.decoded_bytes() > self.limits.decoded_bytes {
                 self.store_all().ok();
             }
-            self.load(&key)
+            load(self, &key)
         });
         self.indexes.indexes.begin_change(&key, &index_values(&key, &*state.family));
         let (_, state) = self.changing.insert((key, state));
@@ -469,7 +489,8 @@ impl AnyState for StoredStates {
         for key in Vec::from_iter(other.keys_from("").map(Key::new)) {
             let mut state = other.copy(Some(&Parts::of_key(Some(key.clone()))));
             other.remove_state(key.as_str());
-            self.begin_change(key.into_text()).take_states(&mut *state);
+            let family = self.begin_change_with(key.into_text(), Self::load_for_replacing);
+            family.take_states(&mut *state);
         }
         self.end_change();
     }
