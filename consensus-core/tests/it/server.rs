@@ -323,10 +323,11 @@ fn diverged_replica_follows_in_silence() {
     assert_eq!(leader.get(), value("b"));
 }
 
-/// Returns a claim after which results need receipts. It may confirm so many entries.
+/// Returns a claim after which results need receipts. It may confirm a first round of so many
+/// entries.
 fn claim_with_receipts(by: Option<Build>, confirmed_entries: Option<u64>) -> Option<Bytes> {
     // Only the server makes claims, so this one is decoded from the values of its fields.
-    let receipt = confirmed_entries.map(|entries| (entries, 0, 0, ()));
+    let receipt = confirmed_entries.map(|entries| (0, entries, 0, 0, ()));
     let authority = BTreeMap::from([("Receipts", [1])]);
     let fields = rmp_serde::to_vec(&(by, receipt, authority, (), ())).unwrap();
     let command = GroupCommand::Claim(rmp_serde::from_slice(&fields).unwrap()).encoded().into();
@@ -348,6 +349,17 @@ fn digest_waits_for_the_receipt() {
 
     leader.step(apply(5, vec![claim_with_receipts(None, Some(1))]));
     assert_eq!(leader.digested_at, [Index(5)]);
+}
+
+// Goal: a second receipt for a round, as from a new leader that lags, says nothing about the next one.
+#[test]
+fn receipt_counts_only_for_its_round() {
+    let mut leader = Leader::new();
+    let receipt = || claim_with_receipts(None, Some(1));
+    leader.step(apply(3, vec![claim_with_receipts(None, None), Some(put("b")), receipt()]));
+    assert!(!leader.server.replica().is_unconfirmed());
+    leader.step(apply(6, vec![Some(put("c")), receipt()]));
+    assert!(leader.server.replica().is_unconfirmed());
 }
 
 const PREVIOUS_BUILD: Build = Build([1; 32]);

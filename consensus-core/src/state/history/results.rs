@@ -16,6 +16,8 @@ use crate::state::{
 /// The results of the entries since the last receipt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Unconfirmed {
+    /// The number of earlier rounds, each of which a receipt has confirmed.
+    pub(crate) round: u64,
     /// The number of these entries.
     pub(crate) entries: u64,
     /// The build that has run them; `None` if a restart has changed it in between.
@@ -29,6 +31,15 @@ pub(crate) struct Unconfirmed {
 }
 
 impl Unconfirmed {
+    /// Returns whether a receipt is for exactly these entries. Otherwise it is void.
+    pub(crate) fn is_covered_by(&self, receipt: &Receipt) -> bool {
+        (receipt.round, receipt.entries) == (self.round, self.entries)
+    }
+
+    pub(crate) fn begin_next_round(&mut self) {
+        *self = Self { round: self.round + 1, ..Self::default() };
+    }
+
     pub(crate) fn add_entry(&mut self, own: Option<Build>) {
         let is_same_build = self.entries == 0 || self.run_by == own;
         self.run_by = own.filter(|_| is_same_build);
@@ -56,6 +67,9 @@ impl Unconfirmed {
 /// The leader's results of the unconfirmed entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Receipt {
+    /// A new leader may not have applied all of its log. It then writes the receipt for a round that
+    /// its predecessor has confirmed, and the next round may have as many entries.
+    pub(crate) round: u64,
     /// The number of these entries. If the log has further ones before it, the receipt is void.
     pub(crate) entries: u64,
     pub(crate) replies: u64,

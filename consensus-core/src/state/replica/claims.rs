@@ -137,7 +137,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let Some(builds) = &self.builds else { return Ok(()) };
         match &claim.receipt {
             Some(receipt)
-                if receipt.entries == unconfirmed.entries
+                if unconfirmed.is_covered_by(receipt)
                     && unconfirmed.run_by != claim.by
                     && !builds.replays(claim.by) =>
             {
@@ -167,8 +167,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return;
         }
         let unconfirmed = &mut self.history.unconfirmed;
-        if claim.receipt.is_some_and(|receipt| receipt.entries == unconfirmed.entries) {
-            *unconfirmed = Default::default();
+        if claim.receipt.is_some_and(|receipt| unconfirmed.is_covered_by(&receipt)) {
+            unconfirmed.begin_next_round();
         }
         if let (None, Some(entropy)) = (&self.history.secret, claim.entropy) {
             self.history.secret = Some(Secret { entropy, since: self.seen_index().0 });

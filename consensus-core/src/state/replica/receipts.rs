@@ -35,6 +35,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let states = own.map(|own| own.hashes);
         large.extend(states.iter().flat_map(|states| states.skipped.iter().cloned()));
         let receipt = Receipt {
+            round: unconfirmed.round,
             entries: unconfirmed.entries,
             replies: unconfirmed.replies,
             effects: unconfirmed.effects,
