@@ -1,7 +1,7 @@
 -- The requests of `comparison/wholesale` to the shop, for wrk.
 
----@type integer, integer, integer
-local warehouses, customers, items
+---@type integer, integer, integer, integer
+local warehouses, customers, items, busy_percent
 
 local REQUEST = "POST /warehouses/%d/%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n" ..
   "Content-Length: %d\r\n\r\n%s"
@@ -12,6 +12,7 @@ function init(args)
   warehouses = tonumber(args[2])
   customers = tonumber(args[3])
   items = tonumber(args[4])
+  busy_percent = tonumber(args[5])
 end
 
 ---Returns another warehouse in so many percent of the calls, and otherwise `home`.
@@ -45,7 +46,7 @@ end
 
 ---@return string
 function request()
-  local home = math.random(warehouses)
+  local home = math.random(100) <= busy_percent and 1 or math.random(warehouses)
   local is_order = math.random(2) == 1
   local body = is_order and order(home) or payment(home)
   return REQUEST:format(home, is_order and "orders" or "payments", #body, body)
