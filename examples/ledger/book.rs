@@ -58,7 +58,7 @@ impl Ledger {
     #[procedure]
     fn transfer(&mut self, id: String, transfer: Transfer) -> Result<(), Refused> {
         if let Some(earlier) = self.transfers.find(&id) {
-            return if earlier == transfer { Ok(()) } else { Err(Refused::IdReused) };
+            return if *earlier == transfer { Ok(()) } else { Err(Refused::IdReused) };
         }
         let cents = i64::from(transfer.cents);
         let payer = self.accounts.find_mut(&transfer.from).ok_or(Refused::NoSuchAccount)?;

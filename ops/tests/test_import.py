@@ -130,6 +130,12 @@ class Import(BrowserCase):
             self.assertEqual(Path(file).stat().st_mode & 0o777, 0o600)
         self.assertGreater(len(nodes[1].get("/v1/regions")["regions"]), 1)
 
+        moment = nodes[0].get("/v1/moments", {"groups": ["bank"]})["id"]
+        nodes[0].cli("call", "bank", "deposit", "--key=k1", "cents=1")
+        for node in nodes:
+            _, answer = node.request("/v1/groups/bank/keys/k1/queries/balance", headers={"Consensus-Moment": moment})
+            self.assertEqual(answer["reply"], 1 + 2001)
+
     def test_table_moves_into_memory(self):
         self.move_table("memory")
 
@@ -298,13 +304,17 @@ class Import(BrowserCase):
         cli("tls", "init")
         cli("tls", "client", "tls", "app", "--role=write")
         node = self.node(1)
-        node.env["VAULT"] = "1"
+        node.env |= {"VAULT": "1", "TABLE": "1"}
         node.secure()
         start([node])
         expected = {"a": {"amount": 2**128 - 1, "host": "10.0.0.1"}}
         eventually(lambda: node.request("/v1/groups/vault/export", method="POST")[1].get("states"))
         self.assertEqual(states(node, "vault"), expected)
         self.assertIn("POST /v1/groups/vault/export", node.log())
+        eventually(lambda: node.request("/v1/groups/table")[0] == 200)
+        self.assertIn("1 states as of", node.cli("export", "table,vault", "today"))
+        self.assertEqual([len(lines_of(f"today/{name}.jsonl")) for name in ("table", "vault")], [0, 1])
+        self.assertIn("is no family", node.cli("export", "vault,shop", "today", code=2))
         self.assertIn("does not let", node.cli("export", "vault", "--key=secret", code=1))
         self.assertIn("needs operate", cli("export", "shop", "--addr", f"https://{node.http}", "--tls-dir=tls/app", code=1))
 

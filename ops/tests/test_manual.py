@@ -169,6 +169,7 @@ DEMONSTRATIONS = [
     Demonstration("docs/export.md", ["--key alice", "--from-backup"], before=BANK),
     Demonstration("docs/families.md", ["bank scan"], before=BANK),
     Demonstration("docs/guide.md", ["queue call", "commands/enqueue"], before="$ queue dev"),
+    Demonstration("docs/moments.md", ["v1/moments"], before=BANK, unstable=r"1-\w{16}|\d{13}"),
     Demonstration("docs/histories.md", ["-- check"], files={"history.jsonl": "json"}, failure="not linearizable"),
     Demonstration("docs/http.md", ["visit-1"], before=COUNTER),
     Demonstration("docs/http.md", ["bank/batch"], before=BANK),

@@ -160,6 +160,17 @@ pub(crate) struct Count {
     pub(crate) count: u64,
 }
 
+/// A moment that a node has opened.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OpenedMoment {
+    pub(crate) id: String,
+    /// The time of its instant, since 1970.
+    pub(crate) time_ms: u64,
+    /// The number of messages that its families had sent, and that were not yet acknowledged.
+    pub(crate) messages: u64,
+}
+
 /// An index of a family.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -75,6 +75,8 @@ pub(crate) enum KnownBug {
     EndsWaitBehindNewWork,
     /// Transactions that hang keep others from starting.
     TransactionsShareOneLane,
+    /// A moment pins a group in which a transaction is in doubt.
+    MomentIgnoresDoubt,
     /// A bug of workflows.
     #[cfg(feature = "workflows")]
     OfWorkflows(WorkflowBug),

@@ -48,7 +48,7 @@ pub use crate::{
         access::{Access, Role, ScanRange},
         keys::files::generate_keys,
     },
-    node::{Node, decisions::calls::Decided},
+    node::{Node, decisions::calls::Decided, operations::moments::handle::Moment},
     replicated::{
         Answer, Apply, Command, Commands, KeyedState, Query, Replicated,
         client::Client,

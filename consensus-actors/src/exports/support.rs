@@ -17,6 +17,7 @@
 //! | type | comes from |
 //! | --- | --- |
 //! | [`Hosting`] | [`Node::host`](crate::Node::host) |
+//! | [`OpeningMoment`], [`Families`] | [`Node::moment`](crate::Node::moment) |
 //! | [`HostingFamily`] | [`Node::family`](crate::Node::family), [`Node::keyspace`](crate::Node::keyspace) |
 //! | [`Deciding`] | [`Node::decide`](crate::Node::decide) |
 //! | [`Connecting`] | `connect` of a typed client |
@@ -49,6 +50,11 @@ pub use crate::{
     group::calls::call::{
         Calling, Changes, InTransaction, MayRefuse, Procedure, Reads, Transacts, WithToken, Writes,
     },
-    node::{decisions::calls::Deciding, families::HostingFamily, hosting::group::Hosting},
+    node::{
+        decisions::calls::Deciding,
+        families::HostingFamily,
+        hosting::group::Hosting,
+        operations::moments::handle::{Families, OpeningMoment},
+    },
     replicated::{client::remote::Connecting, simulate::Whole},
 };

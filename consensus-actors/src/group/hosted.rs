@@ -389,6 +389,19 @@ impl Group {
         Ok(Box::pin(async { answer.await.map_err(explain) }))
     }
 
+    /// Has a query answered by `sink`, which stands for this group in a moment.
+    pub(crate) fn query_at(
+        &self,
+        sink: Arc<dyn CallSink>,
+        call: NamedCall<'_>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        self.check_key(&call)?;
+        let to_json = (self.kind.reply_to_json)(call.name);
+        let (_, ask) = self.query_call(call)?.into_parts();
+        Ok(answer(Call::new(sink, ask), deadline, false, to_json))
+    }
+
     /// Deletes the state that `call` names.
     pub(crate) fn delete(
         &self,

@@ -119,6 +119,6 @@ impl Group {
     /// Refuses a caller's key that procedures could not reach, if this is a view.
     pub(super) fn check_key_in_table(&self, key: Option<&str>) -> Result {
         let in_table = self.table().zip(key);
-        in_table.map_or(Ok(()), |(table, key)| check_key_in_table(table, key))
+        in_table.map_or(Ok(()), |(table, key)| check_key_in_table(self.sink().group(), table, key))
     }
 }

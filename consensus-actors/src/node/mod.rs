@@ -131,6 +131,7 @@ pub(crate) struct Shared {
     quorums: Arc<hosting::quorums::QuorumReports>,
     questions: Requests,
     erasures: operations::erasure::Erasures,
+    moments: operations::moments::Moments,
     announced_changes: operations::membership::turns::AnnouncedChanges,
     pub(crate) surroundings: Surroundings,
     /// The thread of the node's actors.

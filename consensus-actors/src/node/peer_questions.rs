@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, NodeId, decisions::Name, saga::SagaId, sorted::SortedMap,
+    GroupId, Index, NodeId, decisions::Name, saga::SagaId, sorted::SortedMap, spans::Span,
     transaction::TransactionId,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -54,6 +54,37 @@ pub(crate) enum Question {
     Marks(Vec<(String, Index)>),
     /// Tells the peer of a stored backup.
     BackupStored(Stored),
+    /// Only for peers that know moments.
+    Moment(MomentRequest),
+}
+
+/// A request about a moment, or about the pins of its cut. See the
+/// [module](super::operations::moments).
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum MomentRequest {
+    /// Hold back the new writes of these families. There is no answer.
+    Pause { id: u64, families: Vec<String>, limit: Duration },
+    /// End that pause. There is no answer.
+    Resume { id: u64, families: Vec<String> },
+    /// Pin these groups if they are as described.
+    Pin { cut: u64, groups: Vec<GroupAtCut> },
+    /// Answer a query from a pin.
+    Read { cut: u64, group: String, query: Bytes },
+    /// Keep the pins for longer. There is no answer.
+    Renew { cut: u64 },
+    /// End the pins. There is no answer.
+    Release { cut: u64 },
+    /// Describe a moment that this caller has opened on the peer, and perhaps end it.
+    Find { moment: u64, caller: Option<String>, ends: bool },
+}
+
+/// What a cut has found of a group.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct GroupAtCut {
+    pub(crate) name: String,
+    pub(crate) index: Index,
+    /// The keys that readers will ask it for.
+    pub(crate) spans: Vec<Span>,
 }
 
 /// A request about the copies of one attempt at a backup.

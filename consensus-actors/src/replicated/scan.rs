@@ -15,7 +15,7 @@ use consensus_core::{
     effects::EffectQuery,
     index::{KEY_ORDER, Order},
     internal::{Demand, has_spent_read_budget, stored_range, users_key},
-    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, end_at, next_after, next_at, start_at},
+    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, end_at, next_after, start_at},
     spans::{Layout, Span},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -248,7 +248,7 @@ pub(super) async fn run_admitted<T, F: Future<Output = Result<T>>>(
 
 /// A scan of any family.
 pub(crate) struct ScanPlan {
-    groups: Vec<Arc<dyn CallSink>>,
+    pub(crate) groups: Vec<Arc<dyn CallSink>>,
     pub(crate) range: KeyRange,
     pub(crate) order: Order,
     /// The keys after which the scan begins. They narrow the range once the order is known.
@@ -501,18 +501,9 @@ async fn read_parts<'a>(
             pages.push(page);
         }
         merged = KeyPage::merge_in(order, pages, range.limit);
-        cut_to_size(&mut merged, order);
+        merged.cut_to_size(PAGE_BYTES, order);
     }
     Ok(merged)
-}
-
-/// Bounds the memory of a merged page by dropping the entries that begin after `PAGE_BYTES`. The
-/// scan goes on at the first of them. The page's first entry always stays, however large it is.
-fn cut_to_size(page: &mut KeyPage, order: Order) {
-    let length = count_within(&page.entries, PAGE_BYTES);
-    if let Some((first_dropped, _)) = page.entries.drain(length..).next() {
-        page.next = Some(next_at(&first_dropped, order));
-    }
 }
 
 /// Returns a page that is not the last. The next one begins after its last key.

@@ -385,7 +385,7 @@ impl Attempt {
 
     /// Answers the caller, or lets the transaction be repeated.
     fn end(&mut self, verdict: Verdict) {
-        let error = self.error.take();
+        let error = self.error.take().map(explain_lost_answer);
         let late = |participant: Option<usize>| {
             let branch = participant.and_then(|at| self.plan.branches.get(at));
             let name = branch.map_or(&*self.home.info.name, |branch| branch.name());
@@ -429,4 +429,15 @@ impl Attempt {
         };
         self.answer(end);
     }
+}
+
+/// Rewords the error for a group's answer that an update has dropped. That may have been a mere vote,
+/// so it does not show that anything was applied.
+fn explain_lost_answer(error: Error) -> Error {
+    if error.code() != Code::AlreadyAnswered {
+        return error;
+    }
+    let message = "the answer of a group is no longer stored; repeat the transaction with its \
+                   idempotency key, or read the state";
+    Error::new(Code::AlreadyAnswered, message).having(error.outcome())
 }

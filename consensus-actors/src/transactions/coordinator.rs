@@ -12,7 +12,7 @@ use consensus_core::{
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -32,7 +32,7 @@ use crate::{
     config::sharding::root_id,
     group::{
         calls::{fence::Fence, source::Source},
-        write_pause::WritePause,
+        write_pause::{POLL_EVERY, WritePause},
     },
     net::transport::Reports,
     surroundings::Limits,
@@ -190,6 +190,20 @@ impl Coordination {
         }
     }
 
+    /// Waits while a backup or a moment pauses any group of a transaction.
+    async fn await_end_of_pause(&self, plan: &Plan, deadline: Instant) -> Result {
+        let pause = &self.write_pause;
+        let groups = || plan.branches.iter().filter_map(|branch| branch.group());
+        while pause.holds_all() || groups().any(|group| pause.holds(&group.name)) {
+            if Instant::now() >= deadline {
+                let message = "a backup or a moment has paused transactions; call again";
+                return Err(Error::new(Code::Busy, message));
+            }
+            sleep(POLL_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
     async fn repeat(
         self: &Rc<Self>,
@@ -200,13 +214,10 @@ impl Coordination {
         let first_began = Instant::now();
         let begin_call = || self.services.keyed_attempts.begin_call(deadline - first_began);
         let mut keyed_call = plan.has_key().then(begin_call);
-        let pause = &self.write_pause;
         let mut setbacks = Setbacks::default();
         let mut moves = 0;
         loop {
-            if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
-                return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
-            }
+            self.await_end_of_pause(&plan, deadline).await?;
             let began = Instant::now();
             let end = match first_routes.take().map_or_else(|| plan.routed(), Ok) {
                 Err(error) if error.code() == Code::Moved => End::Moved(None, error),

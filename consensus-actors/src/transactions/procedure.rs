@@ -76,7 +76,7 @@ pub(super) fn find_procedure(calls: &[PlannedCall]) -> Result<Option<usize>> {
         }
         let Some((group, stored)) = call.key_in_keyspace() else { continue };
         let (table, key) = split_table(&stored);
-        check_key_in_table(table, key)?;
+        check_key_in_table(Some(group), table, key)?;
         if Some(at) == position {
             continue;
         }

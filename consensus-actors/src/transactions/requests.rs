@@ -184,7 +184,13 @@ impl Attempt {
         let branch = &self.plan.branches[self.plan.procedure_branch()?];
         let replies = self.replies.as_list(branch.positions[0]);
         let not_before = self.times.values().copied().max().unwrap_or_default();
-        Some(check_input(branch, &replies).map(|()| ProcedureInput { replies, not_before }))
+        let mut earlier = self.plan.branches.iter().filter(|branch| !branch.is_procedure);
+        let follows_changes = earlier.any(|branch| {
+            let is_command = |call: &Call| matches!(call, Call::Command(_));
+            branch.group().is_none() || branch.calls.iter().any(is_command)
+        });
+        let checked = check_input(branch, &replies);
+        Some(checked.map(|()| ProcedureInput { replies, not_before, follows_changes }))
     }
 
     /// Sends the entry that commits. For a singleton, it first checks that no later run has begun.

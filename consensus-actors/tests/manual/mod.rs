@@ -7,6 +7,7 @@ mod decisions;
 mod effects;
 mod families;
 mod indexes;
+mod moments;
 mod monitoring;
 pub(crate) mod partitions;
 mod protocols;

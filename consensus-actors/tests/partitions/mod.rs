@@ -1,6 +1,7 @@
 //! Keyspaces and their procedures. The search over whole nodes checks them under faults.
 
 mod migration;
+mod moments;
 mod outside;
 mod procedures;
 mod releases;
@@ -157,7 +158,7 @@ impl Bank {
 struct Server {
     node: Node,
     peer_address: String,
-    _data: tempfile::TempDir,
+    data: tempfile::TempDir,
 }
 
 impl Server {
@@ -165,7 +166,17 @@ impl Server {
         let data = tempfile::tempdir().unwrap();
         let peer_address = free_address();
         let builder = Node::builder().found_if_empty().peer(1, &peer_address).http("127.0.0.1:0");
-        Self { node: builder.data(data.path()).start().unwrap(), peer_address, _data: data }
+        Self { node: builder.data(data.path()).start().unwrap(), peer_address, data }
+    }
+
+    fn erase(&self) {
+        let mut path = "/v1/erase".to_owned();
+        loop {
+            let (status, answer) = outside::post(self, &path, serde_json::Value::Null);
+            assert!(status < 300, "{answer}");
+            let Some(cursor) = answer["next"].as_str() else { return };
+            path = format!("/v1/erase?cursor={cursor}");
+        }
     }
 
     /// Hosts the bank in one region.

@@ -6,9 +6,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
+pub(super) fn agent() -> ureq::Agent {
+    ureq::Agent::config_builder().http_status_as_error(false).proxy(None).build().into()
+}
+
 fn request(server: &Server, path: &str, body: Option<Value>) -> (u16, Value) {
-    let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
-    let agent = ureq::Agent::new_with_config(config.build());
+    let agent = agent();
     let url = format!("http://{}{path}", server.node.http().unwrap());
     let mut response = match body {
         Some(Value::Null) => agent.post(url).send_empty(),
@@ -24,7 +27,7 @@ pub(super) fn get(server: &Server, path: &str) -> (u16, Value) {
     request(server, path, None)
 }
 
-fn post(server: &Server, path: &str, body: Value) -> (u16, Value) {
+pub(super) fn post(server: &Server, path: &str, body: Value) -> (u16, Value) {
     request(server, path, Some(body))
 }
 

@@ -1,10 +1,14 @@
 //! Updates of a keyspace, in the simulation of a service.
 
+use std::pin::Pin;
+
 use consensus_actors::{
     Keyspace, Result,
     prelude::*,
     support::{Procedure, Transacts},
 };
+
+use super::code_of;
 
 /// Defines a release of a keyspace, with the options and further fields of its types.
 macro_rules! release {
@@ -51,11 +55,24 @@ macro_rules! release {
                 let shop: Keyspace<Shop> = node.keyspace("shop").groups(1).await?;
                 Ok(Box::new(move || shop.at("p").sell()))
             }
+
+            #[allow(dead_code, reason = "only two releases are started so")]
+            pub(super) async fn start_auditor(node: &Node) -> Result<Auditor> {
+                let shop: Keyspace<Shop> = node.keyspace("shop").groups(1).await?;
+                Ok(Box::new(move || {
+                    let reads = [shop.items.at("q/a").sold(), $(shop.$table.at("q/a").sold())?];
+                    let transaction = shop.transaction().calls(reads).then(shop.at("p").sell());
+                    Box::pin(async move { transaction.commit().await.map(drop) })
+                }))
+            }
         }
     };
 }
 
 type Seller = Box<dyn Fn() -> Call<u32, Procedure<Transacts>>>;
+
+/// Sells in a transaction that first reads each table.
+type Auditor = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result>>>>;
 
 release!(first: [version = 2] {}, [] {});
 release!(careful: [version = 3] { returns }, [version = 3] { damaged });
@@ -72,6 +89,20 @@ async fn careful_update_passes(sim: ServiceSim<Seller>) -> Result {
     sim.settle().await;
     assert_eq!(sim.any()().await?, 3);
     Ok(())
+}
+
+// Goal: a transaction that reads a new table is refused until all nodes have that, and stops none.
+#[simulate(service = first::start_auditor, update_to = careful::start_auditor, seeds = 2, faults(none))]
+async fn query_of_a_new_table_waits_for_the_update(sim: ServiceSim<Auditor>) -> Result {
+    sim.settle().await;
+    sim.callers(2, 60, async |audit, _| {
+        let result = audit().await;
+        assert_ne!(code_of(result.clone()), Some(Code::InvalidArgument), "{result:?}");
+        result
+    })
+    .await;
+    sim.settle().await;
+    sim.any()().await
 }
 
 #[simulate(service = first::start, update_to = table_without_version::start, nodes = 1, faults(none), no_shrink)]

@@ -76,3 +76,54 @@ async fn wrong_hosting_is_refused() -> Result {
     assert_eq!(code_of(node.family::<Note>("d.notes").await), Some(Code::GroupExists));
     Ok(())
 }
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, delete)]
+struct Address {
+    street: String,
+}
+
+#[replicated]
+impl Address {
+    #[command]
+    fn set(&mut self, street: String) {
+        self.street = street;
+    }
+}
+
+#[derive(Partition)]
+#[replica(keyed = u32)]
+struct Branch {
+    addresses: Table<Address>,
+    notes: Table<Note>,
+}
+
+#[replicated]
+impl Branch {
+    #[procedure]
+    fn forget(&mut self, name: String) {
+        self.addresses.delete(name);
+    }
+}
+
+// Goal: a table without events keeps no notice of a deletion, although another table has events. And
+// it stores no state that the procedures could not reach.
+#[tokio::test(flavor = "multi_thread")]
+async fn erasure_leaves_no_key_of_a_table() -> Result {
+    let server = Server::start();
+    let branches = server.node.keyspace::<Branch>("branches").groups(1).await?;
+    let set = |key: &str| branches.addresses.at(key).set("street".into());
+    assert_eq!(code_of(set("007/ada").await), Some(Code::InvalidArgument));
+    for key in ["7/GONE-1", "7/GONE-2", "7/KEPT"] {
+        set(key).await?;
+    }
+    branches.addresses.at("7/GONE-1").delete().await?;
+    branches.at(7_u32).forget("GONE-2".into()).await?;
+    server.erase();
+    let is_stored = |text| {
+        let mut grep = std::process::Command::new("grep");
+        grep.args(["-rq", text]).arg(server.data.path()).status().unwrap().success()
+    };
+    assert!(is_stored("KEPT") && !is_stored("GONE"));
+    Ok(())
+}

@@ -154,3 +154,17 @@ mod in_workflows {
         Ok(())
     }
 }
+
+// Goal: a procedure that takes a call for a repeat does not commit the earlier commands again.
+#[tokio::test]
+async fn procedure_without_a_change_commits_no_command() -> Result {
+    let server = Server::start();
+    let bank = server.bank(Storage::Memory).await;
+    let payee = bank.accounts.at("b/x");
+    let idle = || bank.at("a").fill(0, false);
+    let after_command = bank.transaction().call(payee.deposit(1)).then(idle()).commit().await;
+    assert_eq!(code_of(after_command), Some(Code::OrderRefused));
+    let (balance, ()) = bank.transaction().call(payee.balance()).then(idle()).commit().await?;
+    assert_eq!(balance, 0);
+    Ok(())
+}

@@ -245,6 +245,7 @@ impl Encode for Response {
                 Rejection::Quarantined => 40,
                 Rejection::Deferred => 41,
                 Rejection::TooManyKeys => 42,
+                Rejection::NothingChanged => 43,
             }),
         }
     }
@@ -286,6 +287,7 @@ impl Decode for Response {
             40 => rejected(Rejection::Quarantined),
             41 => rejected(Rejection::Deferred),
             42 => rejected(Rejection::TooManyKeys),
+            43 => rejected(Rejection::NothingChanged),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

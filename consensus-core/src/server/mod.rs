@@ -271,6 +271,25 @@ impl<C, R> Server<C, R> {
         self.replica.set_spare(spare);
     }
 
+    /// Keeps the present states of a family readable under `number`, until the replica is replaced or
+    /// erases. The state must not be lent.
+    pub fn pin(&mut self, number: u64) {
+        assert!(!self.is_lent(), "a pin is made of the state");
+        self.replica.pin(number);
+    }
+
+    /// Answers a query, a scan or a lookup from a pin. Returns `None` if that has ended. After
+    /// `Locked`, repeat the query with the same `asked_at`. The state must not be lent.
+    pub fn query_pin(&mut self, number: u64, query: &[u8], asked_at: Time) -> Option<Reply> {
+        assert!(!self.is_lent(), "a pin reads the state");
+        self.replica.query_pin(number, query, asked_at)
+    }
+
+    /// Ends a pin. Returns it, since freeing it may take long.
+    pub fn unpin(&mut self, number: u64) -> Option<Box<AnyReplica>> {
+        self.replica.unpin(number)
+    }
+
     /// Returns whether [`Input::Work`] has an effect.
     pub fn has_work(&self) -> bool {
         !self.is_restoring() && self.backlog.first().is_some()

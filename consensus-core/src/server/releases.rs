@@ -235,7 +235,7 @@ impl MemberReleases {
         command: &[u8],
     ) -> Result<(), Refusal> {
         if GroupCommand::is_encoded_in(command) {
-            return Ok(());
+            return replica.check_version_of_transaction(command).map_err(Refusal::UnknownCommand);
         }
         let membership = || now.node.possible_members();
         self.known.accept(replica, membership, command).map_err(Refusal::UnknownCommand)

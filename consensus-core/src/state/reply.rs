@@ -95,6 +95,10 @@ pub enum Rejection {
     /// The procedure or the query has used too many keys. It has changed nothing.
     #[error("the call has used more keys than one call may")]
     TooManyKeys,
+    /// A procedure has succeeded without any change, after commands of its transaction. That is how
+    /// it would answer a repeat, so the transaction is aborted.
+    #[error("the procedure has changed nothing, so the earlier calls are not committed")]
+    NothingChanged,
 }
 
 impl Rejection {
@@ -118,6 +122,7 @@ impl Rejection {
             | Self::Quarantined
             | Self::Deferred
             | Self::TooManyKeys
+            | Self::NothingChanged
             | Self::Locked => Outcome::NotApplied,
         }
     }
@@ -212,6 +217,7 @@ impl Rejection {
             Self::Quarantined => 17,
             Self::Deferred => 18,
             Self::TooManyKeys => 19,
+            Self::NothingChanged => 20,
         }
     }
 
@@ -236,6 +242,7 @@ impl Rejection {
             17 => Self::Quarantined,
             18 => Self::Deferred,
             19 => Self::TooManyKeys,
+            20 => Self::NothingChanged,
             _ => return None,
         })
     }

@@ -60,14 +60,8 @@ pub fn next_after(key: &str, order: Order) -> String {
     }
 }
 
-/// Returns how many of `entries` begin within the first `bytes_max` bytes of a page. So the first
-/// entry always counts, however large it is.
-pub fn count_within(entries: &[(String, Bytes)], bytes_max: usize) -> usize {
-    let (count, _bytes) = measure_within(entries, bytes_max);
-    count
-}
-
-/// Returns what [`count_within`] does, and the bytes of those entries.
+/// Returns how many of `entries` begin within the first `bytes_max` bytes of a page, and their
+/// bytes. So the first entry always counts, however large it is.
 pub(crate) fn measure_within(entries: &[(String, Bytes)], bytes_max: usize) -> (usize, usize) {
     let mut bytes = 0;
     for (count, (key, answer)) in entries.iter().enumerate() {
@@ -195,6 +189,15 @@ impl KeyPage {
     /// beyond the end are dropped, and are read again from the returned `next`.
     pub fn merge(pages: Vec<Self>, limit: usize) -> Self {
         Self::merge_in(Order::Ascending, pages, limit)
+    }
+
+    /// Drops the entries that begin after so many bytes. The scan goes on at the first of them. The
+    /// page's first entry always stays, however large it is.
+    pub fn cut_to_size(&mut self, bytes_max: usize, order: Order) {
+        let (length, _) = measure_within(&self.entries, bytes_max);
+        if let Some((first_dropped, _)) = self.entries.drain(length..).next() {
+            self.next = Some(next_at(&first_dropped, order));
+        }
     }
 
     /// Does what [`merge`](Self::merge) does, for a scan in this order.

@@ -1,6 +1,7 @@
 //! Transfers between accounts while nodes are killed. No money is lost or made.
 
 use std::{
+    collections::BTreeSet,
     env, thread,
     time::{Duration, Instant},
 };
@@ -80,6 +81,36 @@ fn money_survives_the_death_of_nodes() {
         });
         assert_eq!(total(&cluster, id), Some(TOTAL), "node {id}");
     }
+}
+
+// Goal: each export of a busy bank has the whole sum, although each account is on a page of its own.
+#[test]
+fn export_shows_one_moment() {
+    let cluster = Cluster::start_bank(3);
+    eventually("all accounts are open", TIME_LIMIT, || {
+        total(&cluster, 1).filter(|sum| *sum == TOTAL)
+    });
+    // The pages come from all nodes in turn.
+    let export = || {
+        let mut cents = Vec::new();
+        let mut after = String::new();
+        for id in cluster.ids().cycle() {
+            let path = format!("/v1/groups/bank/export?limit=1{after}");
+            let answer = http::post(cluster.http(id), &path, "");
+            let page = Some(answer).filter(|answer| answer.status == 200)?.json();
+            cents.extend(page["states"][0]["state"]["cents"].as_u64());
+            let Some(next) = page["next"].as_str() else { break };
+            after = format!("&after={next}");
+        }
+        Some(cents)
+    };
+    let mut seen = BTreeSet::new();
+    eventually("exports show five moments", TIME_LIMIT, || {
+        let cents = export()?;
+        assert_eq!(cents.iter().sum::<u64>(), TOTAL, "{cents:?}");
+        seen.insert(cents);
+        (seen.len() == 5).then_some(())
+    });
 }
 
 // Goal: over HTTP, a key with a scope pays once, also after all nodes were killed. A scope that the

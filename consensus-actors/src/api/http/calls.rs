@@ -7,7 +7,7 @@ use actix_web::{
     http::header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
 
-use super::{Request, deadline, header, levels, reading, url_arguments};
+use super::{Request, deadline, header, levels, moments, reading, url_arguments};
 use crate::{
     answers::Reply,
     base::{
@@ -139,7 +139,12 @@ pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResp
         None => reading::take_read_level(http, operation, &mut arguments)?,
     };
     let call = NamedCall { state, name, arguments: Arguments::Text(arguments), eventual };
-    let replied = group.query(call, reading, deadline(http)?)?.await?;
+    let replied = match moments::in_header(&request).await? {
+        Some(moment) => {
+            group.query_at(moment.sink_for(&*group.sink()), call, deadline(http)?)?.await?
+        }
+        None => group.query(call, reading, deadline(http)?)?.await?,
+    };
     Ok(respond(replied, is_for_key))
 }
 

@@ -185,7 +185,9 @@ pub(super) async fn dispatch(
         (Ok(body), Some((route, path))) => {
             let caller = exchange.caller.take();
             let request = Request { node, http: http.clone(), path, body, caller };
-            let handled = rule::check(route, &request).map(|()| (route.handler)(request));
+            let checked = rule::check(route, &request)
+                .and_then(|()| super::moments::check_header(route, &request));
+            let handled = checked.map(|()| (route.handler)(request));
             let handled = async {
                 match handled {
                     Ok(handler) => handler.await.unwrap_or_else(|error| error.error_response()),

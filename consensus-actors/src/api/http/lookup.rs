@@ -11,7 +11,7 @@ use consensus_core::index::{Order, without_text_end};
 use super::{
     Request,
     admin::roots_with_states,
-    deadline, levels,
+    deadline, levels, moments,
     scan::{answer_with_page, authorized_query},
 };
 use crate::{
@@ -33,7 +33,7 @@ pub(super) const PARAMETERS: [&str; 8] =
 /// Answers with a page of keys. If the path names a query, each key comes with its reply.
 pub(super) async fn page(request: Request) -> Result<HttpResponse> {
     let session = levels::session(&request.http)?;
-    let plan = plan(&request, &session)?;
+    let plan = plan(&request, &session).await?;
     let [family, _, query] = &request.path;
     let kind = request.node.catalog.group_or_family(family)?.kind;
     let to_json = plan.request.query.is_some().then(|| (kind.reply_to_json)(query));
@@ -42,16 +42,16 @@ pub(super) async fn page(request: Request) -> Result<HttpResponse> {
 
 pub(super) async fn count(request: Request) -> Result<HttpResponse> {
     let session = levels::session(&request.http)?;
-    let count = plan(&request, &session)?.count().await?;
+    let count = plan(&request, &session).await?.count().await?;
     Ok(levels::ok_with_token(session.token()).json(to_json(&Count { count })))
 }
 
 /// Returns the lookup that a request describes, if its caller may make it.
-fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
+async fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
     let Request { node, path: [family, index, query], .. } = request;
     let groups = roots_with_states(node, family)?;
     let index = find_index(family, groups[0].kind.indexes, index)?;
-    let sinks = groups.iter().map(|group| session.attach(group.sink())).collect();
+    let sinks = moments::sinks_of(request, &groups, session).await?;
     let mut plan = LookupPlan::new(sinks, index.definition);
     plan.deadline = deadline(&request.http)?;
     let mut arguments = Vec::new();

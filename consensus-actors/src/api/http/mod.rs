@@ -13,6 +13,7 @@
 //! * `?read=stale&max_lag=1s`: a query accepts a state of this age.
 //! * `Consensus-Read: stale 1s` (header): sets the level like the URL parameters. It also works for
 //!   queries that have arguments with these names.
+//! * `Consensus-Moment` (header): a read of a family shows the instant of this moment.
 //! * `Consensus-Write`, `Consensus-Read`: `one`, `quorum` or `all` in an eventual group. Its
 //!   answers have a `Session-Token`, and a request with this header sees at least that state.
 
@@ -37,6 +38,7 @@ mod lookup;
 
 mod dispatch;
 mod metrics;
+mod moments;
 mod openapi;
 mod origin;
 mod problem;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{
     Request,
     levels::SESSION_TOKEN,
-    lookup,
+    lookup, moments,
     routes::{ROUTES, RouteInfo},
     scan::has_argument_order,
 };
@@ -140,6 +140,7 @@ impl Document {
                     add_header(&mut described, "Consensus-Write");
                 }
                 if method == "GET" && is_family {
+                    add_header(&mut described, moments::HEADER);
                     for listing in &listings {
                         self.add_scan(listing, operation, &described);
                     }
@@ -220,6 +221,7 @@ impl Document {
     /// Adds a listing of keys as a GET, and as a POST that has the parameters in its body.
     fn add_with_form(&mut self, path: &str, id: String, mut operation: Value) {
         add_session(&mut operation);
+        add_header(&mut operation, moments::HEADER);
         self.add("POST", path, format!("{id}_by_form"), with_form(operation.clone()));
         self.add("GET", path, id, operation);
     }
@@ -367,6 +369,9 @@ fn in_url(schema: &Value) -> Value {
 fn describe_route(route: &RouteInfo) -> Value {
     let mut parameters: Vec<_> =
         route.parameters.iter().map(|name| parameter(name, "query")).collect();
+    if moments::READING_ROUTES.contains(&route.name) {
+        parameters.push(parameter(moments::HEADER, "header"));
+    }
     let answer = match route.name {
         "livez" | "readyz" | "metrics" => content("text/plain", text()),
         "events" | "events_by_form" | "events_for_key" => content(EVENTS, text()),
@@ -391,6 +396,7 @@ fn describe_route(route: &RouteInfo) -> Value {
     }
     let body = match route.name {
         "decide" => Some(json!({})),
+        "open_moment" => Some(object(json!({ "groups": { "type": "array", "items": text() } }))),
         "batch" => {
             parameters.extend(
                 ["Consensus-Write", "Consensus-Deadline"].map(|name| parameter(name, "header")),

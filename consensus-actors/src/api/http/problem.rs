@@ -64,7 +64,7 @@ impl Error {
             | Code::UnknownSaga
             | Code::UnknownTransaction
             | Code::Undecided => StatusCode::NOT_FOUND,
-            Code::CursorTooOld => StatusCode::GONE,
+            Code::CursorTooOld | Code::MomentEnded => StatusCode::GONE,
             Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
             Code::WrongProtocol
             | Code::ForeignToken

@@ -167,6 +167,10 @@ routes! {
     /// Returns a page of the states themselves. The parameters may also be a form in the body.
     export("key", "prefix", "start", "after", "end", "limit"):
         POST "/v1/groups/{group}/export", Some(Operate), Calls => export::export;
+    /// Opens a moment of the families in the body's `groups`, for reads with `Consensus-Moment`.
+    open_moment(): POST "/v1/moments", Some(Read), Calls => moments::open;
+    /// Ends a moment.
+    close_moment(): DELETE "/v1/moments/{id}", Some(Read), Nothing => moments::close;
     /// Lists the keys of a family.
     list_keys("prefix", "start", "after", "end", "order", "limit"):
         GET "/v1/groups/{group}/keys", Some(Read), Calls => scan::scan;

@@ -49,6 +49,7 @@ const OF_MEMBERS: &[(&str, Seen)] = &[
     ("Entries", AtRoute("follow_backup")),
     ("Marks", AtRoute("follow_backup")),
     ("BackupStored", AtRoute("record_backup")),
+    ("Moment", AtRoute("open_moment")),
 ];
 
 /// Returns the variants of an enum, which serde lists when it meets an unknown one.

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use consensus_core::{Operation, internal::without_key, scan::KeyRange};
 use serde::Deserialize;
 
-use super::{Request, admin::roots_with_states, calls, deadline, levels, lookup, read_parameters};
+use super::{
+    Request, admin::roots_with_states, calls, deadline, levels, lookup, moments, read_parameters,
+};
 use crate::{
     answers::Keys,
     base::{
@@ -32,7 +34,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let has_query = !query.is_empty();
     let groups = roots_of_family(node, family)?;
     let session = levels::session(&request.http)?;
-    let mut plan = ScanPlan::new(groups.iter().map(|group| session.attach(group.sink())).collect());
+    let mut plan = ScanPlan::new(moments::sinks_of(&request, &groups, &session).await?);
     plan.deadline = deadline(&request.http)?;
     plan.has_integer_keys = groups[0].kind.has_integer_keys();
     let mut arguments = apply_range(request.parameters()?, &mut plan);

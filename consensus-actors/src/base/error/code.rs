@@ -216,6 +216,9 @@ pub enum Code {
     /// nodes that ran it. It has changed nothing. Correct the data or the program, and run
     /// `quarantine clear`. A query is refused only for a minute.
     Quarantined,
+    /// CX168: The moment has ended, for the reason in the message. Open a new one, and read from the
+    /// beginning.
+    MomentEnded,
 }
 
 macro_rules! texts_of_codes {
@@ -291,6 +294,7 @@ texts_of_codes! {
     Self::Fenced => "CX165",
     Self::Moved => "CX166",
     Self::UnknownRun => "CX167",
+    Self::MomentEnded => "CX168",
     Self::Stopping => "CX170",
     Self::Starting => "CX171",
     Self::NoPart => "CX172",

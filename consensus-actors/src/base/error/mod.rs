@@ -313,6 +313,12 @@ impl Error {
                 );
                 return (Code::TooLarge, message);
             }
+            Rejection::NothingChanged => (
+                Code::OrderRefused,
+                "the procedure has succeeded without a change, as it would for a repeat, so the \
+                 earlier calls have not taken effect; let it answer a repeat with an `Err`, or \
+                 store something if it only checks",
+            ),
             Rejection::AlreadyAnswered => (
                 Code::AlreadyAnswered,
                 "the command was answered or cancelled before, and its reply is no longer stored; \

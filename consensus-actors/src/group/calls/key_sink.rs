@@ -25,7 +25,7 @@ pub(crate) struct KeySink {
 impl KeySink {
     pub(crate) fn new(group: Arc<dyn CallSink>, key: &str) -> Self {
         let Some(table) = group.table() else { return Self::of_stored_key(group, key) };
-        let refusal = check_key_in_table(table, key).err().map(Box::new);
+        let refusal = check_key_in_table(group.group(), table, key).err().map(Box::new);
         Self { refusal, ..Self::of_stored_key(group, &stored_key(table, key)) }
     }
 

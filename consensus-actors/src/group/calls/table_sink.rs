@@ -18,8 +18,17 @@ pub(crate) struct TableSink {
 }
 
 /// Refuses a user's key that procedures could not reach.
-pub(crate) fn check_key_in_table(table: &str, key: &str) -> Result {
-    check_key(table, key).map_err(|reason| Error::new(Code::InvalidArgument, reason))
+pub(crate) fn check_key_in_table(
+    group: Option<&HostedGroupInfo>,
+    table: &str,
+    key: &str,
+) -> Result {
+    // A remote client does not know the type of the partitions. The replica checks that too.
+    let checked = match group.and_then(|hosted| hosted.state.keyspace) {
+        Some(keyspace) => keyspace.check_key(table, key),
+        None => check_key(table, key),
+    };
+    checked.map_err(|reason| Error::new(Code::InvalidArgument, reason))
 }
 
 impl CallSink for TableSink {

@@ -189,7 +189,7 @@ impl NodeView for ReplicaContext {
     }
 
     fn is_paused(&self) -> bool {
-        self.write_pause.is_on()
+        self.write_pause.holds(&self.name)
     }
 
     fn routes(&self, root: GroupId) -> Option<Arc<consensus_core::spans::Routes>> {

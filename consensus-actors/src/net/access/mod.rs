@@ -42,9 +42,9 @@ pub struct Access<'a> {
     pub role: Role,
     /// The group or family.
     pub group: &'a str,
-    /// The name of the command or query, or else `scan`, `events` or `delete`. A lookup is a `scan`.
-    /// For sagas it is `list`, `show` or an order, and for the group `decisions` it is `decide` or
-    /// `decided`.
+    /// The name of the command or query, or else `scan`, `events`, `delete` or `moment`. A lookup is a
+    /// `scan`. For sagas it is `list`, `show` or an order, and for the group `decisions` it is
+    /// `decide` or `decided`.
     pub operation: &'a str,
     /// Whether the operation is a command.
     pub is_command: bool,

@@ -28,7 +28,7 @@ const OF_FLOOR: [&str; 19] = [
     "archives",
 ];
 
-/// The node's replicas apply claims, and undo the commands that fail.
+/// The node's replicas apply claims, undo the commands that fail, and keep pins for moments.
 const CLAIMS: &str = "claims";
 
 /// Returns the features of a node that knows these versions. Only a simulated node knows fewer
@@ -40,6 +40,11 @@ pub(super) fn of_node(known: Versions) -> impl Iterator<Item = String> {
 /// Returns whether a node that names these features can follow a group with these versions.
 pub(super) fn suffice_for(named: &[String], versions: Versions) -> bool {
     of_node(versions).all(|feature| named.contains(&feature))
+}
+
+/// Returns whether a node that names these features can read the questions about moments.
+pub(super) fn have_moments(named: &[String]) -> bool {
+    named.iter().any(|feature| feature == CLAIMS)
 }
 
 /// Refuses a peer whose release is older than 0.1.4.

@@ -2,25 +2,30 @@
 
 use std::sync::{Arc, Mutex};
 
-use consensus_core::{NodeId, sorted::SortedSet};
+use consensus_core::{NodeId, sorted::SortedMap};
 
 use crate::base::sync::lock;
 
-/// The peers that have been connected at some time. Clones share the same state.
+/// The peers that have been connected at some time, and whether each then knew moments. Clones share
+/// the same state.
 #[derive(Clone, Default)]
-pub(crate) struct Greeted(Arc<Mutex<SortedSet<NodeId>>>);
+pub(crate) struct Greeted(Arc<Mutex<SortedMap<NodeId, bool>>>);
 
 impl Greeted {
     /// Begins with peers that are in this process, and need no handshake.
     pub(crate) fn in_process(peers: impl Iterator<Item = NodeId>) -> Self {
-        Self(Arc::new(Mutex::new(peers.collect())))
+        Self(Arc::new(Mutex::new(peers.map(|peer| (peer, true)).collect())))
     }
 
-    pub(super) fn add(&self, peer: NodeId) {
-        lock(&self.0).insert(peer);
+    pub(super) fn add(&self, peer: NodeId, knows_moments: bool) {
+        lock(&self.0).insert(peer, knows_moments);
+    }
+
+    pub(crate) fn knows_moments(&self, peer: NodeId) -> bool {
+        lock(&self.0).get(&peer) == Some(&true)
     }
 
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
-        Vec::from_iter(lock(&self.0).iter().copied()).into_iter()
+        Vec::from_iter(lock(&self.0).keys().copied()).into_iter()
     }
 }

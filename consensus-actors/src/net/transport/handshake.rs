@@ -574,7 +574,7 @@ pub(super) async fn call(
             }
             identity.disk_check.record_replaced(peer, false);
             identity.peer_table.add_reported_peers(peers);
-            identity.greeted.add(peer);
+            identity.greeted.add(peer, features::have_moments(&features));
             identity.disk_check.record_features(peer, &features);
             identity.peer_table.await_stored_incarnation(peer).await.map_err(PeerRejection::into_io)
         }
@@ -727,6 +727,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     let own_voucher = voucher(identity.incarnation, identity.node, hello.incarnation);
     let incarnation = Some(hello.incarnation);
     let is_relayed = hello.relay.is_some();
+    let knows_moments = features::have_moments(&hello.features);
     let has_other_founders = identity.check_founders(peer, &hello.founders).is_err();
     let mut checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
     let process = identity.reports.disks().process_of(peer);
@@ -760,7 +761,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     }
     match wish {
         Wish::Link => {
-            identity.greeted.add(peer);
+            identity.greeted.add(peer, knows_moments);
             let proofs = identity.proofs_for(peer);
             let accepted = Welcome::Accepted {
                 incarnation: identity.incarnation,

@@ -72,6 +72,12 @@ impl Requests {
         Some(read(&answer).ok()?.content)
     }
 
+    /// Sends a request that needs no answer.
+    pub(crate) fn tell(&self, peer: NodeId, request: &impl Serialize) {
+        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
+        self.links.send(peer, vec![item(self.address, Kind::Request, number, request)]);
+    }
+
     /// Returns the encoded answer, so that the waiting is not compiled for each type of answer.
     async fn exchange(&self, peer: NodeId, request: &impl Serialize) -> Option<Bytes> {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);

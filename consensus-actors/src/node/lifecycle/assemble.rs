@@ -216,6 +216,7 @@ pub(crate) fn assemble(
         surroundings,
         thread: deps.thread,
         erasures: Default::default(),
+        moments: Default::default(),
         announced_changes: AnnouncedChanges::default(),
         stop_switch: StopSwitch::default(),
         is_saving: Arc::default(),

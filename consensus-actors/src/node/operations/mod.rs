@@ -9,6 +9,9 @@ pub(crate) mod membership;
 // Saves, restores and recovers a cluster.
 pub(crate) mod backup;
 
+// Lets readers see several families as they were at one instant.
+pub(crate) mod moments;
+
 // Compares the replicas of a group, and repairs those that differ.
 pub(crate) mod repair;
 

@@ -110,10 +110,10 @@ async fn run(
         .with_page_bytes(node.surroundings.limits.page_bytes);
     let mut reply = Progress::Done;
     while is_due(region, node, regions, plan) {
-        // While no keys are frozen, a pause blocks no caller, so commands and backups go first.
+        // While no keys are frozen, a pause blocks no caller, so commands and cuts go first.
         if process.may_pause() {
             sleep(PAGE_PAUSE).await;
-            node.backups.peers.pause.wait_for_end().await;
+            node.backups.peers.pause.wait_for_end_in(&region.group.name).await;
         }
         // The process needs the region's state, so it moves to the replica's actor and back.
         let stepped = region.group.log.replica().ask(move |host| {

@@ -20,7 +20,7 @@ use crate::{
             },
             erasure,
             membership::{approvals::has_approved, survey},
-            repair,
+            moments, repair,
         },
         peer_questions::Question,
     },
@@ -65,6 +65,7 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
             last_backup::record(&node, stored).await;
             reply_to.send(&());
         }
+        Question::Moment(request) => moments::serve(&node, request, reply_to).await,
         Question::Erase(step) => reply_to.send(&erasure::serve(&node, step)),
         Question::AnnouncedChanges => reply_to.send(&node.announced_changes.list()),
         Question::NotRunning(ids) => reply_to.send(&node.transactions.running.exclude_from(ids)),

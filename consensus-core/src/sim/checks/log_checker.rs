@@ -359,6 +359,7 @@ impl<'a> Replay<'a> {
             | Rejection::Quarantined
             | Rejection::Deferred
             | Rejection::TooManyKeys
+            | Rejection::NothingChanged
             | Rejection::ReplyDropped => false,
         }
     }
@@ -750,6 +751,7 @@ fn is_refusal(rejection: Rejection) -> bool {
         | Rejection::Quarantined
         | Rejection::Deferred
         | Rejection::TooManyKeys
+        | Rejection::NothingChanged
         | Rejection::ReplyDropped => false,
         Rejection::Malformed
         | Rejection::OutOfTurn

@@ -196,8 +196,14 @@ impl Tables {
 
     /// Gives each effect of a finished command the next revision, and applies it to its table. It
     /// does nothing if the command ran before all members of the group supported effects.
-    /// `retained` limits the stored events; with `None`, no event is stored.
-    pub(crate) fn store(&mut self, collected: Collected, retained: Option<Limit>) {
+    /// `retained` limits the stored events; with `None`, no event is stored. `has_events` tells whether
+    /// the state with a key declares any.
+    pub(crate) fn store(
+        &mut self,
+        collected: Collected,
+        retained: Option<Limit>,
+        has_events: &dyn Fn(&str) -> bool,
+    ) {
         let Some(counter) = collected.counter else { return };
         // The command may have drawn numbers with `cx.number()`, which must not be used again.
         self.numbers.counter = self.numbers.counter.max(counter);
@@ -212,7 +218,11 @@ impl Tables {
                 Kind::Event => self.add_event(item, retained),
                 Kind::Deletion => {
                     self.timers.cancel_all_of(item.key());
-                    self.add_event(item, retained);
+                    // In a keyspace, the list may be only for other tables. A notice there would
+                    // let the key outlast an erasure.
+                    if has_events(&item.key_text()) {
+                        self.add_event(item, retained);
+                    }
                 }
                 Kind::Message | Kind::SinkMessage => self.outbox.push(item.with_hops(hops)),
                 Kind::DeadLetter

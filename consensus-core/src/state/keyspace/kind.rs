@@ -101,10 +101,23 @@ impl KeyspaceType {
         self.tables.iter().any(|table| table.name == name && !table.indexes.is_empty())
     }
 
+    /// Does what [`check_key`] does, and also checks the type of the partition's name.
+    pub fn check_key(&self, table: &str, key: &str) -> Result<(), String> {
+        check_key(table, key)?;
+        let (partition, _) = key.split_once('/').unwrap_or((key, ""));
+        if self.partition.is_key.is_none_or(|is_key| is_key(partition)) {
+            return Ok(());
+        }
+        Err(format!(
+            "{partition:?} is not the name of a partition; it must be a value of the name's type, \
+             written as the program prints it, such as 7 instead of 007"
+        ))
+    }
+
     fn is_key(&self, stored: &str) -> bool {
         let (table, key) = split_table(stored);
         let is_key = self.type_of(table).is_key;
-        check_key(table, key).is_ok() && is_key.is_none_or(|is_key| is_key(key))
+        self.check_key(table, key).is_ok() && is_key.is_none_or(|is_key| is_key(key))
     }
 
     fn types(&self) -> impl Iterator<Item = &'static StateType> {

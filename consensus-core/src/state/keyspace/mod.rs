@@ -12,9 +12,10 @@
 //! * `kind.rs` joins the types of the tables to one [`StateType`](super::any_state::StateType).
 //! * `commands.rs` decodes each command for its table.
 //! * `states.rs` holds the states in memory, and `encoding.rs` encodes them as one map.
-//! * `table.rs` and `scan.rs` are what a procedure sees of a table.
+//! * `table.rs` and `scan.rs` are what a procedure sees of a table, and `base.rs` reads its states.
 //! * `run.rs` runs a procedure or a query of a partition.
 
+mod base;
 mod commands;
 mod encoding;
 pub(crate) mod keys;

@@ -7,6 +7,7 @@
 
 use std::{
     any::Any,
+    collections::BTreeSet,
     io::Read,
     mem,
     panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind, resume_unwind},
@@ -14,11 +15,12 @@ use std::{
 };
 
 use super::{
+    base::{Base, Pinned},
     commands::KeyspaceCommands,
     keys::split_table,
     kind::{KeyspaceType, TableType, TableVisitor, Tables},
     states::{Keyspace, kept_in},
-    table::{Base, Table},
+    table::Table,
 };
 use crate::{
     base::msgpack::read_value,
@@ -44,6 +46,12 @@ pub(crate) enum Source<'a> {
     Memory(&'a Keyspace),
     /// The rows, and the states that are newer than their rows because they cannot be encoded.
     Disk(Arc<dyn StoredRows>, Option<&'a Keyspace>),
+    /// The states of a moment: the `saved` ones for these keys, and the present ones for all others.
+    Pin {
+        present: &'a Keyspace,
+        saved: &'a Keyspace,
+        saved_keys: &'a Arc<BTreeSet<Key>>,
+    },
 }
 
 /// Decodes a state that was encoded in the given form.
@@ -245,14 +253,20 @@ impl TableVisitor for Opener<'_> {
         let TableType { name, .. } = self.tables.next().expect("each table has a type");
         table.prefix = [name, self.key].concat();
         table.scope = Some(Arc::clone(self.scope));
+        let in_memory = |states: &Keyspace| {
+            states.typed_table(self.number).cloned().map_or(Base::Empty, Base::Memory)
+        };
         table.base = match &self.source {
             Source::Disk(rows, newer) => {
                 let newer = newer.and_then(|states| states.typed_table(self.number));
                 Base::Disk(Arc::clone(rows), newer.cloned())
             }
-            Source::Memory(states) => {
-                states.typed_table(self.number).cloned().map_or(Base::Empty, Base::Memory)
-            }
+            Source::Memory(states) => in_memory(states),
+            Source::Pin { present, saved, saved_keys } => Base::Pin(Box::new(Pinned {
+                present: in_memory(present),
+                saved: in_memory(saved),
+                saved_keys: Arc::clone(saved_keys),
+            })),
         };
         self.number += 1;
     }

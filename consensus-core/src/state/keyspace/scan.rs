@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, ops::RangeBounds};
 
-use super::{
-    run::PROCEDURE_KEYS_MAX,
-    table::{Table, keys_within},
-};
+use super::{base::keys_within, run::PROCEDURE_KEYS_MAX, table::Table};
 use crate::state::{
     rows::Order,
     scan::{KeyRange, end_at, next_after, start_at},

@@ -1,21 +1,16 @@
 //! What a procedure or a query sees of a table: the states of one partition.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fmt::{self, Display, Write},
     sync::Arc,
 };
 
-use super::{
-    kind::Tables,
-    run::{Scope, StoredRows},
-    scan::TableScan,
-};
+use super::{base::Base, kind::Tables, run::Scope, scan::TableScan};
 use crate::state::{
     items::Kind,
-    keyed::Keyed,
     request::STATE_KEY_BYTES_MAX,
-    rows::Order,
     state_machine::{Cx, StateMachine},
 };
 
@@ -43,15 +38,6 @@ pub struct Table<S> {
     pub(super) scope: Option<Arc<Scope>>,
 }
 
-/// The states as they were before the procedure.
-#[derive(Clone)]
-pub(super) enum Base<S> {
-    Empty,
-    Memory(Arc<Keyed<S>>),
-    /// The rows, and the states that are newer than their rows.
-    Disk(Arc<dyn StoredRows>, Option<Arc<Keyed<S>>>),
-}
-
 impl<S> Default for Table<S> {
     fn default() -> Self {
         Self {
@@ -72,16 +58,16 @@ impl<S> fmt::Debug for Table<S> {
 }
 
 impl<S: StateMachine> Table<S> {
-    /// Returns a copy of a state. A key without a state has the default one.
-    pub fn get(&self, key: impl Display) -> S {
-        self.find(key).unwrap_or_default()
+    /// Returns a state for reading. A key without a state has the default one.
+    pub fn get(&self, key: impl Display) -> Cow<'_, S> {
+        self.find(key).unwrap_or_else(|| Cow::Owned(S::default()))
     }
 
-    /// Returns a copy of a state, if the key has one.
-    pub fn find(&self, key: impl Display) -> Option<S> {
+    /// Returns a state for reading, if the key has one.
+    pub fn find(&self, key: impl Display) -> Option<Cow<'_, S>> {
         let key = self.use_key(&key);
         match self.written.get(&key) {
-            Some(state) => Some(state.clone()),
+            Some(state) => Some(Cow::Borrowed(state)),
             None if self.deleted.contains(&key) => None,
             None => self.base.read(&key),
         }
@@ -105,7 +91,9 @@ impl<S: StateMachine> Table<S> {
         match self.written.entry(self.use_key_for_change(&key)) {
             Entry::Occupied(written) => Some(written.into_mut()),
             Entry::Vacant(place) if self.deleted.contains(place.key()) => None,
-            Entry::Vacant(place) => self.base.read(place.key()).map(|state| place.insert(state)),
+            Entry::Vacant(place) => {
+                self.base.read(place.key()).map(|state| place.insert(state.into_owned()))
+            }
         }
     }
 
@@ -160,7 +148,7 @@ impl<S: StateMachine> Table<S> {
     fn state_to_change(&mut self, key: String) -> &mut S {
         self.written.entry(key).or_insert_with_key(|key| {
             let stored = if self.deleted.contains(key) { None } else { self.base.read(key) };
-            stored.unwrap_or_default()
+            stored.map(Cow::into_owned).unwrap_or_default()
         })
     }
 
@@ -192,57 +180,5 @@ impl<S: StateMachine> Table<S> {
         let stored = self.use_key(key);
         assert!(stored.len() <= STATE_KEY_BYTES_MAX, "a key may have {STATE_KEY_BYTES_MAX} bytes");
         stored
-    }
-}
-
-impl<S: StateMachine> Base<S> {
-    fn read(&self, key: &str) -> Option<S> {
-        match self {
-            Self::Empty => None,
-            Self::Memory(family) => family.states().get(key).cloned(),
-            Self::Disk(_, Some(newer)) if newer.has_state(key) => newer.states().get(key).cloned(),
-            Self::Disk(rows, _) => {
-                let mut state = None;
-                rows.read(key, &mut |form, mut encoded| {
-                    S::restore(form, &mut encoded).map(|restored| state = Some(restored))
-                });
-                state
-            }
-        }
-    }
-
-    fn contains(&self, key: &str) -> bool {
-        match self {
-            Self::Empty => false,
-            Self::Memory(family) => family.has_state(key),
-            Self::Disk(rows, _) => rows.contains(key),
-        }
-    }
-
-    /// Returns the keys from `start` up to, but without, `end`.
-    pub(super) fn keys<'a>(
-        &'a self,
-        start: &'a str,
-        end: &'a str,
-        order: Order,
-    ) -> Box<dyn Iterator<Item = String> + 'a> {
-        match self {
-            Self::Empty => Box::new(std::iter::empty()),
-            Self::Memory(family) => keys_within(family.states(), start, end, order),
-            Self::Disk(rows, _) => rows.keys(start, end, order),
-        }
-    }
-}
-
-pub(super) fn keys_within<'a, S>(
-    states: &'a BTreeMap<String, S>,
-    start: &str,
-    end: &str,
-    order: Order,
-) -> Box<dyn Iterator<Item = String> + 'a> {
-    let keys = states.range(start.to_owned()..end.to_owned()).map(|(key, _)| key.clone());
-    match order {
-        Order::Ascending => Box::new(keys),
-        Order::Descending => Box::new(keys.rev()),
     }
 }

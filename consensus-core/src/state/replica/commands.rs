@@ -211,7 +211,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.awaits_receipts() {
             self.history.unconfirmed.add_effects(&collected.items, &self.additions.fields);
         }
-        self.tables.effects.store(collected, self.state_type.effects.events);
+        let state_type = self.state_type;
+        let has_events = |key: &str| state_type.of_key(key).effects.events.is_some();
+        self.tables.effects.store(collected, state_type.effects.events, &has_events);
     }
 
     /// Returns the position in the log that the commands of the present entry see.

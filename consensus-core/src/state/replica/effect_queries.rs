@@ -140,7 +140,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// A page ends before a locked key, which a committed transaction may have created or deleted.
     /// The next page waits for that lock alone, so a scan goes on among many transactions.
-    fn scan(&self, mut range: KeyRange, order: Order, span: &Span) -> Result<KeyPage, Rejection> {
+    pub(super) fn scan(
+        &self,
+        mut range: KeyRange,
+        order: Order,
+        span: &Span,
+    ) -> Result<KeyPage, Rejection> {
         self.check_span(span, false)?;
         if self.layout() == Layout::Range {
             // Positions are keys here, so the span narrows the range. An end of `None` is open.
@@ -160,7 +165,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let answer = |key: &str| {
             // With the hash layout, keys outside the span lie among the others, and are skipped.
             let is_in_span = span.is_all() || self.layout().is_in(key.as_bytes(), span);
-            if !is_in_span {
+            if !is_in_span || self.local.pins.hides(key) {
                 return None;
             }
             Some(match &range.query {

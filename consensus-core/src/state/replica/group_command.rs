@@ -187,7 +187,7 @@ impl GroupCommand {
     }
 
     #[cold]
-    fn decode_copy(command: &[u8]) -> Option<Self> {
+    pub(super) fn decode_copy(command: &[u8]) -> Option<Self> {
         Self::decode_all(Bytes::copy_from_slice(command)).ok()
     }
 

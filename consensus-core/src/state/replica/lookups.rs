@@ -43,6 +43,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let is_covered = |key: &str| {
             key.starts_with(&lookup.key_prefix)
                 && (takes_all_keys || layout.is_in(key.as_bytes(), span))
+                && !self.local.pins.hides(key)
         };
         if let Some(awaited) = &lookup.awaited {
             if awaited.iter().any(|id| self.locks_of(*id).is_some()) {

@@ -38,6 +38,7 @@ mod lookups;
 mod number_jump;
 mod observer;
 mod pages;
+mod pins;
 mod predecessors;
 mod procedures;
 mod reading;
@@ -170,6 +171,7 @@ pub(crate) struct Local {
     /// The same, if the command was refused for it.
     pub(crate) refused_field: Option<&'static str>,
     spares: undo::Spares,
+    pins: pins::Pins,
     /// A query adds to it too.
     deferred: RefCell<procedures::Deferred>,
     size_sample: Option<Box<size_sample::SizeSample>>,
@@ -624,6 +626,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Replies with the index of the entry, or with `None` if some old events had to stay.
     fn drop_expired(&mut self, history_age: Option<Duration>) -> Reply {
+        // A pin may have the values that this erasure is for.
+        self.local.pins.end_all();
         self.sessions.expire(self.now);
         let ages = Ages {
             oldest_key: self.now - self.key_lifetime,

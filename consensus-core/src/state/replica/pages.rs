@@ -97,6 +97,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn remove_key(&mut self, key: &str) {
+        if !self.local.pins.is_empty() {
+            self.save_for_pins(key.as_bytes());
+        }
         self.local.spares.forget(key);
         self.machine.remove_state(key);
         for table in self.tables.each_mut() {

@@ -11,11 +11,13 @@ use twox_hash::XxHash3_64;
 
 use super::{AnyState, Cause, Commands, Mutant, Read, Rejection, Replica, Reply};
 use crate::state::{
-    keyspace::{Changes, Run, Source, Usage, check_key, is_of_partition, split_table},
+    keyspace::{Changes, Run, Source, Usage, is_of_partition, split_table},
     parts::Key,
     reply::is_encoded_error,
     state_machine::{Cx, Failure, Rerun, Undo},
-    transaction::{Answer, CALLS_MAX, Call, Parts, TransactionCommand, TransactionId},
+    transaction::{
+        Answer, CALLS_MAX, Call, Parts, ProcedureInput, TransactionCommand, TransactionId,
+    },
 };
 
 /// The deferred calls are forgotten when they have so many keys together.
@@ -49,7 +51,7 @@ impl Deferred {
 #[derive(Clone, Copy)]
 pub(super) struct Ending<'a> {
     id: TransactionId,
-    replies: &'a Bytes,
+    input: &'a ProcedureInput,
 }
 
 impl<S: AnyState + ?Sized> Replica<S> {
@@ -72,8 +74,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// a message can bring one, which must then become a dead letter.
     #[inline]
     pub(super) fn has_key_outside_of_partitions(&self, command: &[u8]) -> bool {
-        let stored = self.state_type.keyspace.and_then(|_| self.key_of_command(command));
-        stored.map(split_table).is_some_and(|(table, key)| check_key(table, key).is_err())
+        let Some(keyspace) = self.state_type.keyspace else { return false };
+        let stored = self.key_of_command(command).map(split_table);
+        stored.is_some_and(|(table, key)| keyspace.check_key(table, key).is_err())
     }
 
     /// Checks that this program can read the replies with which a commit calls its procedure. A
@@ -97,7 +100,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn begin_run(&self, call: &[u8]) -> Run {
         let key = self.key_of_command(call).unwrap_or_default();
         if let Some(states) = self.machine.as_keyspace() {
-            return Run::begin(self.state_type, key, Source::Memory(states));
+            let source = match self.local.pins.saved_of_keyspace() {
+                Some((saved_keys, saved)) => Source::Pin { present: states, saved, saved_keys },
+                None => Source::Memory(states),
+            };
+            return Run::begin(self.state_type, key, source);
         }
         let stored = self.stored_states().expect("the states are not in memory");
         let unencoded = stored.copy_unencoded();
@@ -139,7 +146,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // The changes are made on copies, so dropping these undoes them.
         cx.undo = Undo::ByReplica;
         cx.rerun = rerun.take();
-        cx.replies = ending.map(|ending| ending.replies.clone());
+        cx.replies = ending.map(|ending| ending.input.replies.clone());
         let mut run = self.begin_run(command);
         let reply_start = out.len();
         let mut result = run.call(commands, &mut cx, out);
@@ -162,7 +169,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             result = Err(Rejection::Undone);
         }
         if cx.failure.is_none() {
-            match self.keep_changes(run, &mut cx) {
+            let must_change = ending.is_some_and(|ending| ending.input.follows_changes);
+            match self.keep_changes(run, &mut cx, must_change) {
                 Ok(is_reply_true) if is_reply_true || ending.is_some() => {}
                 Ok(_) => result = result.and(Err(Rejection::ReplyDropped)),
                 Err(rejection) => {
@@ -178,7 +186,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Takes over the changes of a procedure. Returns false if its reply may promise what is lost.
-    fn keep_changes(&mut self, run: Run, cx: &mut Cx) -> Result<bool, Rejection> {
+    fn keep_changes(
+        &mut self,
+        run: Run,
+        cx: &mut Cx,
+        must_change: bool,
+    ) -> Result<bool, Rejection> {
         let changes = run.into_changes(cx, self.kept_fields.as_deref())?;
         let Changes { mut written, deleted, discarded_field } = changes;
         if let Some(field) = discarded_field {
@@ -187,6 +200,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return Err(Rejection::NotYet);
             }
             self.note_lost_write(field);
+        } else if must_change {
+            let has_effects = !cx.collected.items.is_empty();
+            if written.key_count() == 0 && deleted.is_empty() && !has_effects {
+                return Err(Rejection::NothingChanged);
+            }
         }
         written.visit_keys(|key| self.note_written(key));
         for key in &deleted {
@@ -217,12 +235,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         &mut self,
         id: TransactionId,
         command: &[u8],
-        replies: &Bytes,
+        input: &ProcedureInput,
     ) -> Result<Bytes, Answer> {
         let failed = |rejection| Answer::Failed { call: 0, rejection };
         self.note_for_observer(command, Cause::Transaction);
         self.admit_call(command).map_err(failed)?;
-        let ending = Some(Ending { id, replies });
+        let ending = Some(Ending { id, input });
         let mut reply = Vec::new();
         let mut rerun = None;
         let result = loop {

@@ -207,6 +207,40 @@ impl<S: AnyState + ?Sized> Replica<S> {
         ))
     }
 
+    /// Does what [`Self::check_version`] does for each call, if a request is that of a transaction.
+    #[inline]
+    pub(crate) fn check_version_of_transaction(&self, request: &[u8]) -> Result<(), String> {
+        if self.versions.program >= self.program.version() {
+            return Ok(());
+        }
+        let decoded = GroupCommand::decode_copy(request);
+        let Some(command) = decoded.as_ref().and_then(GroupCommand::transaction) else {
+            return Ok(());
+        };
+        for Call::Command(operation) | Call::Query(operation) in command.calls() {
+            self.check_version(operation)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that all replicas have the tables that the queries in a transaction's entry read. The
+    /// others would refuse the transaction, and so have other locks.
+    ///
+    /// # Errors
+    /// The table that some lack, as text.
+    pub(super) fn check_queried_tables(&self, command: &TransactionCommand) -> Result<(), String> {
+        let Some(keyspace) = self.state_type.keyspace else { return Ok(()) };
+        for call in command.calls() {
+            let Call::Query(query) = call else { continue };
+            let table = self.state_type.table_of(query);
+            if let Some(table) = table.filter(|table| keyspace.number_of(table).is_none()) {
+                return Err(format!("the leader's release has no table `{table}` yet"));
+            }
+            self.check_version(query)?;
+        }
+        Ok(())
+    }
+
     /// Reads an entry, and checks that this replica would apply it as all others do.
     #[inline]
     pub(super) fn read<'a>(

@@ -118,8 +118,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             if let Some(kept) = &self.kept_fields {
                 state.keep_fields(kept);
             }
-            self.machine.erased().replace_state(&key, &mut *state);
             self.note_changed_key(key.as_bytes());
+            self.machine.erased().replace_state(&key, &mut *state);
         }
         // Watches and transactions that have read before this entry must read again.
         self.tables.transactions.note_change(&Parts::All, self.applied);

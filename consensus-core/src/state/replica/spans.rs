@@ -185,22 +185,29 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.region.is_some()
             || self.local.size_sample.is_some()
             || self.local.observation.is_some()
+            || !self.local.pins.is_empty()
     }
 
     /// Notes that a command may change the state of its key.
     #[inline]
     fn note_changed(&mut self, command: &[u8]) {
-        if self.looks_at_keys()
-            && let Some((key, _)) = split_key(command)
-        {
-            self.note_changed_key(key);
+        if !self.looks_at_keys() {
+            return;
+        }
+        match split_key(command) {
+            Some((key, _)) => self.note_changed_key(key),
+            // The decoder also accepts encodings that our clients do not write.
+            None => self.local.pins.end_all(),
         }
     }
 
-    /// Notes that the state of a key may change. The sample from which the group's size is estimated
-    /// must then measure it again. If a hand-over is copying the key from this replica, a later page
-    /// must carry it again.
+    /// Notes that the state of a key is about to change. Pins must save it first. The sample from
+    /// which the group's size is estimated must measure it again. If a hand-over is copying the key
+    /// from this replica, a later page must carry it again.
     pub(super) fn note_changed_key(&mut self, key: &[u8]) {
+        if !self.local.pins.is_empty() {
+            self.save_for_pins(key);
+        }
         if let Some(sample) = &mut self.local.size_sample {
             sample.note_change(key);
         }
@@ -254,7 +261,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         self.check_transaction_keys(command)?;
         let is_copying = self.region.as_ref().is_some_and(|region| region.changes.is_some());
-        if is_copying || self.local.size_sample.is_some() {
+        if is_copying || self.local.size_sample.is_some() || !self.local.pins.is_empty() {
             // A commit also applies the calls that an earlier entry has prepared.
             let committed = self.tables.transactions.calls_committed_by(command);
             let calls = [command.calls(), committed].concat();

@@ -236,7 +236,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(refusal) = self.tables.transactions.refusal_to_commit(self.now, transaction) {
             return Ok(refusal);
         }
-        let reply = match self.run_last_call(*id, procedure, &input.replies) {
+        let reply = match self.run_last_call(*id, procedure, input) {
             Ok(reply) => reply,
             Err(refusal) => return Ok(refusal),
         };
@@ -332,6 +332,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
             }
         }
+        self.check_queried_tables(command)?;
         self.check_replies(command)
     }
 

@@ -57,6 +57,8 @@ pub struct ProcedureInput {
     pub replies: Bytes,
     /// The latest time that they have seen.
     pub not_before: WallTime,
+    /// Whether any of them is a command, or the branch of a service.
+    pub follows_changes: bool,
 }
 
 /// An entry of a transaction in the log of a group.
@@ -253,7 +255,11 @@ impl Decode for TransactionKey {
 
 impl Decode for ProcedureInput {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        Ok(Self { replies: take_bytes(input)?, not_before: WallTime(take_u64(input)?) })
+        Ok(Self {
+            replies: take_bytes(input)?,
+            not_before: WallTime(take_u64(input)?),
+            follows_changes: take_bool(input)?,
+        })
     }
 }
 
@@ -296,9 +302,10 @@ impl Encode for TransactionCommand {
                 put_list(out, calls);
                 put_list(out, participants);
                 put_bytes(out, replies);
-                if let Some(ProcedureInput { replies, not_before }) = procedure {
+                if let Some(ProcedureInput { replies, not_before, follows_changes }) = procedure {
                     put_bytes(out, replies);
                     put_u64(out, not_before.0);
+                    out.push(u8::from(*follows_changes));
                 }
             }
             Self::Finish { id, decision } => {

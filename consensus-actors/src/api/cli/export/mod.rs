@@ -1,5 +1,6 @@
 //! `export`: writes states as JSON lines, from a cluster or from a backup.
 
+mod cluster;
 mod state_type;
 
 use std::{
@@ -8,26 +9,22 @@ use std::{
     io::{self, BufReader, BufWriter, Write},
     path::{Path, PathBuf},
     process::ExitCode,
-    time::{Duration, Instant},
 };
 
 use clap::Args;
 use consensus_core::{
-    Outcome,
     internal::stored_range,
     scan::{KeyRange, successor},
 };
-use serde::{Deserialize, de::IgnoredAny};
-use serde_json::{json, value::RawValue};
+use serde::de::IgnoredAny;
+use serde_json::json;
 
+use self::cluster::Cluster;
 use super::{
     backup::{
         clean_up_on_signal, failure,
         streams::{is_standard_output, open_input},
     },
-    endpoint::Endpoint,
-    http,
-    json::unknown_answer,
     options::{Output, Target},
     progress::Ticker,
     serve::Program,
@@ -44,15 +41,15 @@ use crate::{
     surroundings::Surroundings,
 };
 
-/// For so long a page is requested again, for example during an election.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(500);
+/// How often an export to files begins again after its moment has ended.
+const RESTARTS_MAX: usize = 3;
 
 #[derive(Debug, Args)]
 pub(super) struct Export {
-    /// The group or family.
+    /// The group or family. Several families, with commas between them, are exported at one moment.
     group: String,
-    /// The file, which appears once it is complete. Default: standard output.
+    /// The file, which appears once it is complete, or the directory for several families. Default:
+    /// standard output.
     file: Option<PathBuf>,
     /// Exports only the state with this key.
     #[arg(long, value_name = "KEY", conflicts_with_all = ["prefix", "start", "end"])]
@@ -74,10 +71,10 @@ pub(super) struct Export {
     target: Target,
 }
 
-#[derive(Deserialize)]
-struct StatePage {
-    states: Vec<Box<RawValue>>,
-    next: Option<String>,
+/// What an export has written.
+struct Summary {
+    states: u64,
+    moment: Option<Moment>,
 }
 
 /// The output of an export.
@@ -99,28 +96,53 @@ impl Lines<'_> {
 
 /// `program` is `None` in the tool `consensus`.
 pub(super) fn export(options: &Export, program: Option<Program<'_>>) -> Result<ExitCode> {
-    let backup = match &options.from_backup {
-        Some(path) => Some((path, state_type::find(program, &options.group)?)),
-        None => None,
-    };
-    let write = |out: &mut (dyn Write + Send)| -> Result<(u64, Option<Moment>)> {
-        let mut lines = Lines { out: BufWriter::new(out), count: 0, ticker: Ticker::new() };
-        let moment = match backup {
-            Some((path, kind)) => Some(options.read_backup(path, kind, &mut lines)?),
-            None => options.read_cluster(&mut lines).map(|()| None)?,
-        };
-        if let Some(key) = options.key.as_ref().filter(|_| lines.count == 0) {
-            return Err(Error::new(Code::OrderRefused, format!("{key:?} has no state")));
+    let families = Vec::from_iter(options.group.split(',').map(str::trim));
+    let path = options.file.as_deref().filter(|path| !is_standard_output(path));
+    let summary = match (&options.from_backup, &families[..], path) {
+        (Some(backup), [family], _) => {
+            let kind = state_type::find(program, family)?;
+            options.write_to(path, |lines| options.read_backup(backup, kind, lines).map(Some))?
         }
-        lines.out.flush()?;
-        Ok((lines.count, moment))
+        (None, [family], _) => {
+            let cluster = Cluster::reach(options)?;
+            // What a pipe has got cannot be taken back.
+            let restarts = if path.is_some() { RESTARTS_MAX } else { 0 };
+            restarting(restarts, || {
+                options.write_to(path, |lines| cluster.read(family, None, lines))
+            })?
+        }
+        (None, _, Some(directory)) => {
+            let cluster = Cluster::reach(options)?;
+            restarting(RESTARTS_MAX, || {
+                cluster.in_moment(&families, |id| {
+                    options.write_each(&cluster, id, &families, directory)
+                })
+            })?
+        }
+        (None, _, None) => return Err(invalid("several families need a directory; name one")),
+        (Some(_), _, _) => {
+            return Err(invalid("a backup is one moment already; export one family at a time"));
+        }
     };
-    let (count, moment) = match options.file.as_deref().filter(|path| !is_standard_output(path)) {
-        Some(path) => write_file(path, write)?,
-        None => write(&mut io::stdout())?,
-    };
-    options.print_summary(count, moment);
+    options.print_summary(summary);
     Ok(ExitCode::SUCCESS)
+}
+
+fn invalid(message: &str) -> Error {
+    Error::new(Code::InvalidArgument, message)
+}
+
+/// Runs an export again if its moment ends, at most so many times.
+fn restarting(restarts: usize, export: impl Fn() -> Result<Summary>) -> Result<Summary> {
+    for _ in 0..restarts {
+        match export() {
+            Err(error) if error.code() == Code::MomentEnded => {
+                warn(format_args!("beginning again after: {error}"));
+            }
+            result => return result,
+        }
+    }
+    export()
 }
 
 /// Replaces an earlier export, but no other file, and only if `write` succeeds.
@@ -145,55 +167,47 @@ fn is_empty_or_export(file: File) -> bool {
 }
 
 impl Export {
-    fn read_cluster(&self, lines: &mut Lines<'_>) -> Result {
-        let node = self.target.address()?;
-        // A wrong address is noticed here, without any patience.
-        http::get(&node, "/v1/groups", &[])?;
-        let mut after = None;
-        loop {
-            let page = self.read_page(&node, after)?;
-            for state in &page.states {
-                lines.write(state.get())?;
+    /// Writes the lines that `read` produces to a file, or else to standard output.
+    fn write_to(
+        &self,
+        path: Option<&Path>,
+        read: impl FnOnce(&mut Lines<'_>) -> Result<Option<Moment>>,
+    ) -> Result<Summary> {
+        let write = |out: &mut (dyn Write + Send)| {
+            let mut lines = Lines { out: BufWriter::new(out), count: 0, ticker: Ticker::new() };
+            let moment = read(&mut lines)?;
+            if let Some(key) = self.key.as_ref().filter(|_| lines.count == 0) {
+                return Err(Error::new(Code::OrderRefused, format!("{key:?} has no state")));
             }
-            after = page.next;
-            if after.is_none() || self.key.is_some() {
-                return Ok(());
-            }
+            lines.out.flush()?;
+            Ok(Summary { states: lines.count, moment })
+        };
+        match path {
+            Some(path) => write_file(path, write),
+            None => write(&mut io::stdout()),
         }
     }
 
-    fn read_page(&self, node: &Endpoint, after: Option<String>) -> Result<StatePage> {
-        let url = node.url(&http::path(&["v1", "groups", &self.group, "export"]));
-        let form = http::parameters(&[
-            ("key", self.key.clone()),
-            ("prefix", self.prefix.clone()),
-            ("start", self.start.clone()),
-            ("end", self.end.clone()),
-            ("after", after),
-        ]);
-        let began = Instant::now();
-        let mut ticker = Ticker::new();
-        loop {
-            let sent = node.agent(http::TIME_LIMIT).post(&url).send_form(form.iter().cloned());
-            let (error, is_passing) = match http::read_text(sent) {
-                Ok((200, body)) => {
-                    return serde_json::from_str(&body).map_err(|error| unknown_answer(&error));
-                }
-                Ok((status, body)) => {
-                    (http::problem_of(status, &body).into(), http::is_passing(status))
-                }
-                Err(error) => (http::no_node_error(node, &error), true),
-            };
-            if error.code() == Code::UnknownPath {
-                let message = "the node's release has no export; update it, or use --from-backup";
-                return Err(Error::new(Code::NotYet, message));
-            }
-            if !is_passing || began.elapsed() >= PATIENCE {
-                return Err(error.having(Outcome::NotApplied));
-            }
-            ticker.show(format_args!("trying again after: {error}"));
-            std::thread::sleep(PAUSE);
-        }
+    /// Writes a file for each family of a moment. Each is finished only after all later ones are read,
+    /// so that a moment which ends leaves no mix of new and old files.
+    fn write_each(
+        &self,
+        cluster: &Cluster<'_>,
+        moment_id: &str,
+        families: &[&str],
+        directory: &Path,
+    ) -> Result<Summary> {
+        let [family, later_families @ ..] = families else {
+            return Ok(Summary { states: 0, moment: None });
+        };
+        let path = directory.join(format!("{family}.jsonl"));
+        let mut later_states = 0;
+        let own = self.write_to(Some(&path), |lines| {
+            let moment = cluster.read(family, Some(moment_id), lines)?;
+            later_states = self.write_each(cluster, moment_id, later_families, directory)?.states;
+            Ok(moment)
+        })?;
+        Ok(Summary { states: own.states + later_states, ..own })
     }
 
     fn read_backup(
@@ -238,16 +252,14 @@ impl Export {
     }
 
     /// Prints to standard error, since the states may be on standard output.
-    fn print_summary(&self, count: u64, moment: Option<Moment>) {
+    fn print_summary(&self, Summary { states: count, moment }: Summary) {
         match (self.target.output, moment) {
             (Output::Json, None) => warn(json!({ "states": count })),
             (Output::Json, Some(Moment { time, messages })) => {
                 warn(json!({ "states": count, "time_ms": time, "messages": messages }));
             }
             (Output::Table, None) if count == 1 => {}
-            (Output::Table, None) => warn(format_args!(
-                "{count} states, read at different moments; for exact sums, use --from-backup"
-            )),
+            (Output::Table, None) => warn(format_args!("{count} states")),
             (Output::Table, Some(Moment { time, messages })) => warn(format_args!(
                 "{count} states as of {}; messages still on their way: {messages}",
                 time.map_or_else(|| "the backup".to_owned(), format_time)

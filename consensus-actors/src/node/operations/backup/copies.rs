@@ -13,7 +13,6 @@ use consensus_core::{
     divergence::Report,
     snapshot,
     sorted::{self, SortedMap},
-    transaction::WaitsFor,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -381,10 +380,8 @@ pub(in crate::node) async fn mark_here(
         let group = node.groups.find(&name)?;
         let (answer, answered) = oneshot::channel();
         group.log.replica().run(move |host| {
-            let mut unfinished = host.replica().unfinished();
-            let is_in_doubt = unfinished
-                .any(|open| matches!(open.waits_for, WaitsFor::Decision { .. }))
-                && !ArchiveBug::DoubtIgnored.is_back();
+            let is_in_doubt =
+                host.replica().has_branch_in_doubt() && !ArchiveBug::DoubtIgnored.is_back();
             if host.replica().applied() == index && !is_in_doubt {
                 answer.send(Mark { name, index: index.0, digest: host.agreed_digest() }).ok();
             }

@@ -82,6 +82,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("message to a sink", 3_000),
     ("mistake with keys", 20),
     ("move by the operator", 20),
+    ("moment", 200),
     ("new command", 3_000),
     ("new node not started", 20),
     ("node caught up over a slow link", 5),

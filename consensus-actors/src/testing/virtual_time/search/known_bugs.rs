@@ -96,6 +96,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::AllCallsStart
         | KnownBug::EndsWaitBehindNewWork
         | KnownBug::TransactionsShareOneLane
+        | KnownBug::MomentIgnoresDoubt
         | KnownBug::OfWorkflows(_)
         | KnownBug::OfErasure(_)
         | KnownBug::OfArchive(_) => false,

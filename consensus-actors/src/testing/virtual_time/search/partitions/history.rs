@@ -44,10 +44,19 @@ impl History {
     }
 
     pub(super) fn read(&mut self, id: u64, tills: &[Key], lengths: &[u64]) {
+        self.read_before(id, self.last_id, tills, lengths);
+    }
+
+    /// Notes a read that has taken effect before the operation after `last_begun` began.
+    pub(super) fn read_before(&mut self, id: u64, last_begun: u64, tills: &[Key], lengths: &[u64]) {
         for (till, length) in tills.iter().zip(lengths) {
             self.order.read(id, *till, *length);
         }
-        self.order.end(id, self.last_id);
+        self.order.end(id, last_begun);
+    }
+
+    pub(super) fn last_id(&self) -> u64 {
+        self.last_id
     }
 
     fn note(&mut self, till: Key, position: u64, id: u64) {

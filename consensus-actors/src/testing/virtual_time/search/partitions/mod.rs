@@ -1,7 +1,8 @@
 //! Procedures among commands, transactions and queries, in a keyspace whose regions are split. All
-//! must be atomic and strictly serializable (`history.rs`).
+//! must be atomic and strictly serializable (`history.rs`), and so must the reads of moments.
 
 pub(super) mod history;
+mod moments;
 pub(super) mod program;
 mod scenarios;
 
@@ -160,7 +161,8 @@ async fn operate(service: &Service, operation: Operation, random: &mut Random) {
     }
 }
 
-/// Starts callers that work until `must_stop` is set, and an operator who splits regions.
+/// Starts callers that work until `must_stop` is set, an operator who splits regions, and a reader of
+/// moments.
 pub(super) fn start_callers(
     service: &Rc<Service>,
     must_stop: &Rc<Cell<bool>>,
@@ -174,6 +176,9 @@ pub(super) fn start_callers(
             while !must_stop.get() {
                 if number == 0 && random.chance(30) {
                     split(&service, &mut random);
+                }
+                if number == 1 && random.chance(200) {
+                    moments::read_moment(&service, &mut random).await;
                 }
                 operate(&service, Operation::draw(&mut random), &mut random).await;
                 sleep(Duration::from_millis(random.pick(&[1, 1, 20, 400]))).await;

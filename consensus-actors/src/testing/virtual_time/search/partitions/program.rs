@@ -88,7 +88,7 @@ impl Shop {
     fn contents(&self) -> Contents {
         let with_positions = |key: String| (key.clone(), self.slips.get(key).positions);
         let slips = self.slips.scan().keys().into_iter().map(with_positions);
-        (std::array::from_fn(|till| self.tills.get(till).notes), slips.collect())
+        (std::array::from_fn(|till| self.tills.get(till).notes.clone()), slips.collect())
     }
 }
 

@@ -46,7 +46,7 @@ impl Service {
     }
 
     /// Starts a node that is down, and waits until its program has hosted everything.
-    pub(super) async fn bring_back(self: &Rc<Self>, node: u64) {
+    pub(in super::super) async fn bring_back(self: &Rc<Self>, node: u64) {
         self.restart(node);
         self.await_host(node).await;
     }
