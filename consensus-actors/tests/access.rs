@@ -446,7 +446,7 @@ async fn route_claims_no_more_than_it_knows() {
 }
 
 /// The routes that a tenant may use although the rule does not see them. None tells a key or a value.
-const OPEN_REPORTS: [&str; 9] = [
+const OPEN_REPORTS: [&str; 10] = [
     "/livez",
     "/readyz",
     "/metrics",
@@ -456,6 +456,7 @@ const OPEN_REPORTS: [&str; 9] = [
     "/v1/groups",
     "/v1/groups/{group}",
     "/v1/groups/{group}/snapshots",
+    "/v1/moments/{id}",
 ];
 
 #[derive(Serialize, Deserialize, Deterministic)]
@@ -528,6 +529,7 @@ async fn rule_sees_each_route() {
                 socket.read_to_string(&mut answer).unwrap();
                 if answer.contains("CX195") { 403 } else { 200 }
             }
+            (_, "/v1/moments") => served.status("POST /v1/moments", r#"{"groups": ["tills"]}"#),
             ("DELETE", "/v1/groups/{group}/keys") => {
                 served.status(&format!("DELETE {filled}?prefix=a"), "")
             }

@@ -314,7 +314,7 @@ class Import(BrowserCase):
         eventually(lambda: node.request("/v1/groups/table")[0] == 200)
         self.assertIn("1 states as of", node.cli("export", "table,vault", "today"))
         self.assertEqual([len(lines_of(f"today/{name}.jsonl")) for name in ("table", "vault")], [0, 1])
-        self.assertIn("is no family", node.cli("export", "vault,shop", "today", code=2))
+        self.assertIn("is no family", node.cli("export", "vault,shop", "today", code=1))
         self.assertIn("does not let", node.cli("export", "vault", "--key=secret", code=1))
         self.assertIn("needs operate", cli("export", "shop", "--addr", f"https://{node.http}", "--tls-dir=tls/app", code=1))
 

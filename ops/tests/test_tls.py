@@ -101,6 +101,7 @@ class Tls(Case):
                 reads = method == "get" and not re.fullmatch("/v1/(config|quarantine|groups/{group}/(timers|outbox|dead-letters))", path)
                 # Scans, lookups and streams can take their parameters as a form.
                 reads = reads or (method == "post" and bool(re.search("/keys$|/scan/|/indexes/|/events$", path)))
+                reads = reads or path.startswith("/v1/moments")
                 writes = bool(re.search("/commands/(?!reset)|/decisions/|/transactions$", path))
                 writes = writes or path.endswith(("/state", "/keys/{key}", "/keys", "/batch"))
                 expected = [path in ("/livez", "/readyz"), reads, reads or writes]
