@@ -466,9 +466,11 @@ impl Cluster {
         for id in self.ids() {
             self.settle();
             self.kill_all();
-            for other in self.ids() {
-                let reluctant = [("--priority", "0")];
-                self.start_node_with(other, if other == id { &[] } else { &reluctant });
+            // If it started much later than the others, one of them would be elected after all.
+            self.start_node(id);
+            eventually(&format!("node {id} runs"), TIME_LIMIT, || self.status(id));
+            for other in self.ids().filter(|other| *other != id) {
+                self.start_node_with(other, &[("--priority", "0")]);
             }
             eventually(&format!("node {id} leads"), TIME_LIMIT, || {
                 self.status(id).filter(|status| status.role == "leader")
