@@ -2,7 +2,7 @@
 
 .PHONY: test verify soak release-check check fix nextest build-tests build-programs test-docs test-postgres test-ops \
 	verify-ops verify-build verify-rest verify-lints format lint doc book packages deny \
-	bench bench-http bench-postgres bench-partitions bench-isolation bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
+	bench bench-http bench-postgres bench-partitions bench-ledger bench-isolation bench-regions bench-disk bench-replace bench-workflows bench-import bench-archive bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -128,15 +128,22 @@ bench-http:
 
 # Compares transactions over HTTP with PostgreSQL's. Needs wrk and PostgreSQL.
 bench-postgres:
-	cargo build --release -p examples --example bank --example ledger
+	cargo build --release -p examples --example bank --example cashbook
 	comparison/postgres $(TARGET)/release/examples --data $(TARGET)
 
 # Measures procedures: orders and transfers beside PostgreSQL, transfers from Rust, and overload. Needs wrk and PostgreSQL.
 bench-partitions:
-	cargo build --release -p examples --features disk --example wholesale --example bank --example ledger --example bench
+	cargo build --release -p examples --features disk --example wholesale --example bank --example cashbook --example bench
 	comparison/wholesale $(TARGET)/release/examples --data $(TARGET) $(ARGS)
 	comparison/postgres $(TARGET)/release/examples --data $(TARGET) --workloads procedure
 	$(TARGET)/release/examples/bench --mode ledger,ledger-lists,ledger-overload,overload --data $(TARGET)/bench
+
+# Measures logs, totals, moments and the feed beside PostgreSQL. Needs wrk and PostgreSQL.
+bench-ledger:
+	cargo build --release -p examples --features disk --example ledger --example cashbook --example records
+	comparison/ledger $(TARGET)/release/examples --data $(TARGET) $(ARGS)
+	rm -rf $(TARGET)/records
+	$(TARGET)/release/examples/records serve --data $(TARGET)/records --storage-memory 64MiB --log warn
 
 # Measures serializable branches on a hot row. Needs PostgreSQL.
 bench-isolation:

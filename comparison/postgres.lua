@@ -1,4 +1,4 @@
--- The requests of `comparison/postgres` to the bank and the ledger, for wrk.
+-- The requests of `comparison/postgres` to the bank and the cashbook, for wrk. `comparison/ledger` uses them too.
 
 ---@type integer, integer, string, string, integer, integer
 local seed, accounts, call, key_form, busy_percent, busy_accounts

@@ -1,4 +1,4 @@
-"""A PostgreSQL primary with standbys, for the benchmarks `postgres`, `wholesale` and `disk`."""
+"""A PostgreSQL primary with standbys, for the benchmarks `postgres`, `wholesale`, `ledger` and `disk`."""
 import os
 import re
 import shutil

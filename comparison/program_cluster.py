@@ -1,4 +1,4 @@
-"""Three nodes of an example, and their comparison with PostgreSQL, for the benchmarks `postgres` and `wholesale`."""
+"""Three nodes of an example, and their comparison with PostgreSQL, for `postgres`, `wholesale` and `ledger`."""
 import argparse
 import json
 import os

@@ -59,6 +59,7 @@
 //! | change several states atomically | [`transaction`] |
 //! | give each email address only one account | [`unique`] |
 //! | run steps that are undone if one fails | [`saga`](mod@saga) |
+//! | keep a copy of a family in another system | [`changes`] |
 //! | call or implement an HTTP service in such a step | [`saga::http`] |
 //! | run an async function that sleeps for days and waits for signals | `workflow` |
 //! | accept writes on both sides of a network partition | [`eventual`] |

@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use crate::{nodes::founder, ports::free_address};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String, events = u8, delete)]
+#[replica(keyed = String, events = u8, delete, log = u8, changes)]
 struct Till {
     cents: u64,
 }
@@ -42,6 +42,11 @@ impl Till {
     #[index]
     #[query]
     fn cents(&self) -> u64 {
+        self.cents
+    }
+
+    #[total]
+    fn money(&self) -> u64 {
         self.cents
     }
 
@@ -499,8 +504,9 @@ async fn rule_sees_each_route() {
         if seen.contains("to show keys") {
             continue;
         }
-        let has_keys =
-            ["/keys", "/scan", "/indexes", "/batch"].iter().any(|part| path.contains(part));
+        let has_keys = ["/keys", "/scan", "/indexes", "/batch", "/totals", "/changes", "/log"]
+            .iter()
+            .any(|part| path.contains(part));
         let group = if path.contains("/runs/") || path.ends_with("/result") {
             "errands"
         } else if has_keys {
@@ -508,7 +514,7 @@ async fn rule_sees_each_route() {
         } else {
             "vault"
         };
-        let mut filled = path.replace("{group}", group);
+        let mut filled = path.replace("{group}", group).replace("totals/{name}", "totals/money");
         for (placeholder, value) in [
             ("{key}", "a"),
             ("{name}", "cents"),

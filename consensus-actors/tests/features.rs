@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, io, path::Path, thread, time::Duration};
 use consensus_actors::{
     Connecting, Family, HostingFamily, KeyedState, NodeBuilder, Protocol, Sharding, Storage,
     disk::{Disk, File, Kind, Lock, Open, SystemDisk},
+    effects::{Sink, Target},
     eventual::Counter,
     generate_keys,
     prelude::*,
@@ -19,14 +20,7 @@ use tokio::{
     sync::{OnceCell, mpsc},
 };
 
-use crate::{
-    manual::partitions::book::Ledger,
-    modelling::{
-        accounts::{Account, AccountClient},
-        ledger::{ARCHIVE, LedgerPage, page_key},
-    },
-    ports::free_address,
-};
+use crate::{manual::partitions::book::Ledger, ports::free_address};
 
 const PAGE: &str = include_str!("../../docs/features.md");
 
@@ -91,6 +85,41 @@ impl Bell {
     #[command]
     fn ring_after(&mut self, delay: Duration, cx: &mut Cx<Self>) {
         cx.schedule("ring", cx.time() + delay, bell::Ring {});
+    }
+}
+
+const DESKS: Target<Desk> = Target::named("desks");
+const ARCHIVE: Sink<String> = Sink::named("archive");
+
+/// Like `Bell`, it is not mergeable.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, outbox, log = String, changes)]
+struct Desk {
+    letters: i64,
+}
+
+#[replicated]
+impl Desk {
+    #[command]
+    fn receive(&mut self, cx: &mut Cx<Self>) {
+        self.letters += 1;
+        cx.append("letter");
+    }
+
+    #[command]
+    fn write_to(&mut self, key: String, cx: &mut Cx<Self>) {
+        cx.send(DESKS.at(key), desk::Receive {});
+    }
+
+    #[command]
+    fn archive(&mut self, text: String, cx: &mut Cx<Self>) {
+        cx.send(ARCHIVE, text);
+    }
+
+    #[total]
+    #[query]
+    fn letters(&self) -> i64 {
+        self.letters
     }
 }
 
@@ -206,6 +235,19 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         "Families" => assert_eq!(cluster.tallies().await?.at("b").add().await?, 1),
         "Scans" => assert_eq!(cluster.tallies().await?.scan().keys().await?.items, ["a"]),
         "Indexes" => assert_eq!(cluster.tallies().await?.by_count().range(1..).count().await?, 1),
+        "Moments" => read_moment(cluster).await?,
+        "Totals" => {
+            let (desks, key) = cluster.desks().await?;
+            assert_eq!(desks.total_letters().key_prefix(&key).get().await?.sum, 1);
+        }
+        "Logs" => {
+            let (desks, key) = cluster.desks().await?;
+            assert_eq!(desks.at(key).log().await?.items[0].value, "letter");
+        }
+        "The feed of changes" => {
+            let (desks, _) = cluster.desks().await?;
+            assert!(!desks.changes().wait("30s").states().await?.items.is_empty());
+        }
         "Sessions" => {
             let session = cluster.tallies().await?.session();
             session.at("b").add().await?;
@@ -224,7 +266,7 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         }
         "Events" => subscribe(cluster.bell("a").await?).await?,
         "Watches" => watch(cluster.tallies().await?).await?,
-        "Messages between states" => drop(send_message(cluster).await?),
+        "Messages between states" => send_message(cluster).await?,
         "Sinks" => send_to_sink(cluster).await?,
         "Singletons" => run_singleton(cluster).await?,
         "Remote calls" => assert_eq!(cluster.remote_tallies().await?.at("b").add().await?, 1),
@@ -300,30 +342,34 @@ async fn watch(tallies: Family<Tally>) -> Result {
     Ok(())
 }
 
-/// Makes a deposit, and waits until the account's message has reached the ledger.
-async fn send_message(cluster: &Cluster) -> Result<AccountClient> {
-    let ledger = cluster.ledger.get_or_try_init(|| cluster.family("ledger")).await?;
-    let name = cluster.name("account");
-    let account = cluster.family::<Account>(&name).await?.at(&name);
-    account.open(0).await?.unwrap();
-    account.deposit(1).await?.unwrap();
-    let mut entries = ledger.at(page_key(&name, 0)).entries().watch().await?;
-    while entries.try_next().await?.unwrap().is_empty() {}
-    Ok(account)
+async fn read_moment(cluster: &Cluster) -> Result {
+    let tallies = cluster.tallies().await?;
+    let moment = cluster.nodes[0].moment(&tallies).await?;
+    tallies.at("a").add().await?;
+    assert_eq!(tallies.as_of(&moment).at("a").count().await?, 1);
+    Ok(())
 }
 
-/// Closes an account, which makes the ledger send its entries to a sink.
+async fn send_message(cluster: &Cluster) -> Result {
+    let (desks, key) = cluster.desks().await?;
+    let mut counts = desks.at(&key).letters().watch().await?;
+    desks.at("sender").write_to(key).await?;
+    while counts.try_next().await?.unwrap() < 2 {}
+    Ok(())
+}
+
 async fn send_to_sink(cluster: &Cluster) -> Result {
     let (sender, mut archived) = mpsc::unbounded_channel();
     for node in &cluster.nodes {
         let sender = sender.clone();
         node.sink(ARCHIVE, async move |message| {
-            sender.send(message.value.account).ok();
+            sender.send(message.value).ok();
             Ok(())
         })?;
     }
-    send_message(cluster).await?.close().await?.unwrap();
-    assert_eq!(archived.recv().await.unwrap(), cluster.name("account"));
+    let (desks, key) = cluster.desks().await?;
+    desks.at(key).archive("old".into()).await?;
+    assert_eq!(archived.recv().await.unwrap(), "old");
     Ok(())
 }
 
@@ -379,7 +425,7 @@ struct Cluster {
     nodes: Vec<Node>,
     data: TempDir,
     probe_number: usize,
-    ledger: OnceCell<Family<LedgerPage>>,
+    desks: OnceCell<Family<Desk>>,
 }
 
 impl Cluster {
@@ -410,7 +456,7 @@ impl Cluster {
             nodes: Vec::new(),
             data,
             probe_number: 0,
-            ledger: OnceCell::new(),
+            desks: OnceCell::new(),
         }
     }
 
@@ -460,6 +506,14 @@ impl Cluster {
         let tallies = self.family::<Tally>(&self.name("tallies")).await?;
         tallies.at("a").add().await?;
         Ok(tallies)
+    }
+
+    /// Returns the family that all probes share, and a new key that has received one letter.
+    async fn desks(&self) -> Result<(&Family<Desk>, String)> {
+        let desks = self.desks.get_or_try_init(|| self.family("desks")).await?;
+        let key = format!("{}/", self.name("desk"));
+        desks.at(&key).receive().await?;
+        Ok((desks, key))
     }
 
     async fn remote_tallies(&self) -> Result<Family<Tally>> {

@@ -25,6 +25,7 @@ mod ports;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod random_numbers;
+mod records;
 mod releases;
 mod remote;
 mod sagas;

@@ -61,4 +61,4 @@ pub use crate::{
 };
 
 #[doc(hidden)]
-pub use crate::state::{index, rows};
+pub use crate::state::{index, logs, rows};

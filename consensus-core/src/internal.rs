@@ -45,7 +45,7 @@ pub use crate::{
         keyed::read_map_length,
         keyspace::{
             Keyspace, KeyspaceType, TableType, TableVisitor, Tables, check_key, is_of_partition,
-            partition_of, split_table, stored_key, stored_range, users_key,
+            partition_of, split_table, stored_key, stored_range, users_key, users_partition,
         },
         replica::{
             disk::{
@@ -56,7 +56,9 @@ pub use crate::{
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
             keyed_commands::{UNTIL_DONE, repeats_until_done},
+            pins::is_read_of_moment,
             repair::RepairStep,
+            totals::Totals,
         },
         reply::is_encoded_error,
         request::without_key,

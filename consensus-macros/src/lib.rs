@@ -63,6 +63,8 @@ mod tests;
 ///   says how many a group keeps for its subscribers.
 /// * `outbox`, or `outbox(messages = 1_000, bytes = "1MiB")`: commands send messages.
 /// * `delete`: callers may delete a state.
+/// * `log = Type`: each state of a family has a log, to which commands append items of this type.
+/// * `changes`: the family has a feed of its changes.
 /// * `keyed = String`: there is a family of such states, one for each key of this type, such as an
 ///   account for each owner. The type must be `ToString`. `Node::family` hosts the family.
 /// * `version = 2`: the version of the commands' behaviour, 1 by default. A group switches to it
@@ -217,6 +219,10 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 /// may be a `#[query]` too. When a release changes its results, write `#[index(version = 2)]`.
 /// `#[index(program_only)]` closes it to callers from outside, as does a `program_only` query. See
 /// `docs/indexes.md`.
+///
+/// `#[total]` marks a method whose results are added up over all states, for `family.total_name()`. It
+/// returns an integer, or a value and an integer, perhaps in an `Option` or a `Vec`. It takes the
+/// options of an index. See `docs/totals.md`.
 ///
 /// # What a command must not do
 /// Its body is searched for code that behaves differently on different replicas: clocks, random

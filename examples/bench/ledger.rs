@@ -1,6 +1,6 @@
-//! Transfers with ids between the accounts of one tenant, as procedures of `examples/ledger`.
+//! Transfers with ids between the accounts of one tenant, as procedures of `examples/cashbook`.
 
-#[path = "../ledger/book.rs"]
+#[path = "../cashbook/book.rs"]
 mod book;
 
 use std::{

@@ -54,12 +54,14 @@ def check_command(page: str, command: Command) -> None:
 def parse(page: str, command: Command) -> None:
     """Gives a command to the parser of one of our programs, which does not run it."""
     arguments = [PLACEHOLDERS.get(argument, argument) for argument in command.arguments]
-    assert "--" not in arguments, "the program would take the flag that stops it for a value"
+    # After `--`, the flag that stops the program would be a value.
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    stopped = [*arguments[:end], "--parse-only", *arguments[end:]]
     if command.program == "consensus":
-        run(built("consensus"), *arguments, "--parse-only", env=command.variables)
+        run(built("consensus"), *stopped, env=command.variables)
     elif "\n#[consensus_actors::main]" in PROGRAMS[command.program].source.read_text():
         # All these programs have the same parser.
-        run(built("counter"), *arguments, "--parse-only", env=command.variables)
+        run(built("counter"), *stopped, env=command.variables)
     elif command.program == "orders":
         # clap checks all arguments before `--help`. It would overlook only a missing one.
         text = run(built("orders"), *arguments, "--help", env=command.variables)

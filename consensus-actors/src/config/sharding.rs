@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use consensus_core::{GroupId, regions::root_of};
+use consensus_core::{GroupId, internal::users_partition, regions::root_of};
 
 /// Where the groups of a family have their replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,8 +27,7 @@ pub(crate) fn group_of(key: &str, groups: usize) -> usize {
 
 /// Does the same for a family that may be a table of a keyspace, where the partition counts.
 pub(crate) fn group_in_family(is_table: bool, key: &str, groups: usize) -> usize {
-    let partition = if is_table { key.split_once('/') } else { None };
-    group_of(partition.map_or(key, |(partition, _)| partition), groups)
+    group_of(if is_table { users_partition(key) } else { key }, groups)
 }
 
 /// Returns the name of a group of a family. Nodes with different numbers of groups never share one,

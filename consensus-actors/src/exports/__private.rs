@@ -27,8 +27,10 @@ pub use crate::{
         hosted::ToolAdapter,
         replica::Replica,
     },
+    node::operations::totals::TotalOf,
     replicated::{
         Answer, Apply, Command, Commands, Deletable, KeyedState, Query, Replicated, TypedClient,
+        changes::{HasChanges, NoItem},
         client::{Client, remote::Connecting},
         family::Family,
         keyspace::{DeclaredTable, HostedKeyspace, KeyspaceGroups, Partition, check_keyspace_lock},
@@ -119,6 +121,8 @@ pub trait Declared: Sized {
     const EFFECTS: effects::Options = effects::Options::NONE;
     /// The type of the events.
     const EVENT_TYPE: Option<EventType> = None;
+    /// The type of the items in a log.
+    const LOG_TYPE: Option<EventType> = None;
 
     /// Reads a state in an older format. Returns `None` if `form` is the current format.
     fn former(form: u32, state: &mut impl Read) -> Option<Result<Self, StateError>> {

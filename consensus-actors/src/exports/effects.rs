@@ -1,4 +1,4 @@
-//! Timers, events, messages, singletons, and the deletion of keys.
+//! Timers, events, logs, messages, singletons, and the deletion of keys.
 //!
 //! A command that takes a [`Cx<Self>`](crate::Cx) causes these effects. They are stored together
 //! with its changes to the state. `docs/effects.md` explains them.
@@ -37,7 +37,7 @@
 //! # fn main() {}
 //! ```
 
-pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
+pub use consensus_core::effects::{Appends, Emits, KeyTarget, Recipient, Sink, Target};
 
 pub use super::eventual::Delete;
 pub use crate::{
@@ -46,6 +46,7 @@ pub use crate::{
     node::extensions::sinks::Message,
     replicated::{
         Deletable, TypedClient,
+        log::{HasLog, Log, LogItem},
         streams::{Event, Events, HasEvents, Subscribing, Watch},
     },
 };

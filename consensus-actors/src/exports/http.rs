@@ -1,7 +1,7 @@
 //! Routes of your own on the node's HTTP server.
 //!
 //! ```no_run
-//! use consensus_actors::{Node, Result, Role, http::{Caller, web}};
+//! use consensus_actors::{Node, Result, Role, http::Caller};
 //!
 //! async fn greet(caller: Caller) -> String {
 //!     format!("hello, {}", caller.name.unwrap_or_default())
@@ -9,7 +9,7 @@
 //!
 //! # fn example(node: Node) -> Result {
 //! node.routes(|config| {
-//!     config.route("/hello", Role::Read, web::get().to(greet));
+//!     config.get("/hello", Role::Read, greet).summary("Greets the caller.");
 //! })
 //! # }
 //! ```
@@ -36,7 +36,10 @@ pub use actix_web::{
     web,
 };
 
+#[doc(hidden)]
+pub use crate::api::http::typed_routes::Signature;
 pub use crate::api::http::{
     streams::{EventStream, server_sent_events},
+    typed_routes::{RouteArgument, RouteDescription, RouteResult},
     user_routes::{Caller, Routes},
 };

@@ -1,7 +1,8 @@
-//! Finds the states of a family by values other than their keys.
+//! Finds the states of a family by values other than their keys, and adds them up.
 //!
 //! Mark a method `#[index]`, and the [`Family`](crate::Family) gets a method `by_<name>` that
-//! returns a [`Lookup`]. `docs/indexes.md` has the guarantees and the limits.
+//! returns a [`Lookup`]. `docs/indexes.md` has the guarantees and the limits. In the same way,
+//! `#[total]` gives it a method `total_<name>` that returns a [`TotalOf`]: see `docs/totals.md`.
 //!
 //! ```
 //! use consensus_actors::{Family, Result, prelude::*};
@@ -31,4 +32,9 @@
 //! # fn main() {}
 //! ```
 
-pub use crate::replicated::lookup::{AsValue, Indexed, Lookup, PrefixOf};
+pub use consensus_core::index::{Amount, Total};
+
+pub use crate::{
+    node::operations::totals::TotalOf,
+    replicated::lookup::{AsValue, Indexed, Lookup, PrefixOf},
+};

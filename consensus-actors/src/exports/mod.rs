@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod __private;
+pub mod changes;
 pub mod disk;
 pub mod effects;
 pub mod eventual;
@@ -20,7 +21,7 @@ pub use consensus_core::Capability;
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
     Outcome, PROCEDURE_KEYS_MAX, ReadLevel, StateError, StateMachine, Table, WallTime,
-    divergence::StateDigest, is_default, read_state,
+    divergence::StateDigest, index::Total, is_default, read_state,
 };
 pub use consensus_macros::{
     Deterministic, Partition, Replicated, command, main, procedure, query, replicated, saga,

@@ -28,7 +28,7 @@ pub use crate::simulation::ServiceSim;
 pub use crate::{
     Call, Client, Code, Cx, Deterministic, Error, Node, Outcome, Partition, Replica, Replicated,
     Sim, StateMachine, Table, WallTime, command,
-    effects::{Delete as _, HasEvents as _},
+    effects::{Delete as _, HasEvents as _, HasLog as _},
     procedure, query, replicated, saga,
     saga::SagaDefinition as _,
     simulate, step,

@@ -96,6 +96,8 @@ pub(crate) struct HostedType {
     pub(crate) keeps_sagas: bool,
     pub(crate) merge: Option<Machine>,
     pub(crate) event_type: Option<crate::schema::EventType>,
+    pub(crate) log_type: Option<crate::schema::EventType>,
+    /// The indexes and the totals.
     pub(crate) indexes: &'static [crate::schema::IndexType],
     pub(crate) index_definitions: &'static [Definition],
     pub(crate) trusted_field: Option<&'static str>,
@@ -161,7 +163,7 @@ impl HostedType {
         self.indexes.iter().any(|index| index.is_program_only && index.definition.name == name)
     }
 
-    /// Returns the indexes that callers from outside may use.
+    /// Returns the indexes and totals that callers from outside may use.
     pub(crate) fn offered_indexes(
         &self,
     ) -> impl Iterator<Item = &'static crate::schema::IndexType> {
@@ -367,7 +369,7 @@ impl Group {
             .query_call(call)?
             .with_consistency(reading)
             .with_eventual(|eventual| *eventual = options);
-        let answer: Answer = if self.kind.event_type.is_some() {
+        let answer: Answer = if self.kind.event_type.or(self.kind.log_type).is_some() {
             Box::pin(async move {
                 let call = call.with_deadline(deadline);
                 let (answer, cursor) = with_cursor(call).await?;

@@ -9,7 +9,10 @@ use std::{borrow::Cow, sync::Arc};
 use consensus_core::internal::{split_table, stored_key};
 
 use super::{
-    calls::table_sink::{TableSink, check_key_in_table},
+    calls::{
+        pending_call::CallSink,
+        table_sink::{TableSink, check_key_in_table},
+    },
     hosted::{Group, HostedType},
 };
 use crate::{
@@ -118,7 +121,9 @@ impl Group {
 
     /// Refuses a caller's key that procedures could not reach, if this is a view.
     pub(super) fn check_key_in_table(&self, key: Option<&str>) -> Result {
-        let in_table = self.table().zip(key);
-        in_table.map_or(Ok(()), |(table, key)| check_key_in_table(self.sink().group(), table, key))
+        let Some((TableView { sink, .. }, key)) = self.view.as_ref().zip(key) else {
+            return Ok(());
+        };
+        check_key_in_table(sink.group(), sink.table, key)
     }
 }

@@ -30,9 +30,6 @@ const BURST: Duration = Duration::from_secs(5);
 /// How often those who wait look whether a pause has ended.
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(2);
 
-/// No family has this name, so only a backup pauses it.
-const NO_FAMILY: &str = "";
-
 /// The rate and the burst of the pauses that moments make in one family.
 const MOMENT_INTERVAL_FACTOR: u32 = 20;
 const MOMENT_BURST: Duration = Duration::from_secs(20);
@@ -123,27 +120,31 @@ impl WritePause {
     /// Returns whether the new writes of a group must wait.
     #[inline]
     pub(crate) fn holds(&self, group: &str) -> bool {
-        self.may_be_on.load(Ordering::Relaxed) && self.holds_by_clock(family_or_own_name(group))
+        self.may_be_on.load(Ordering::Relaxed)
+            && self.holds_by_clock(Some(family_or_own_name(group)))
     }
 
-    fn holds_by_clock(&self, family: &str) -> bool {
+    /// Without a family, only the pause of a backup counts.
+    fn holds_by_clock(&self, family: Option<&str>) -> bool {
         let now = Instant::now();
         let pauses = lock(&self.pauses);
         let is_for_backup = pauses.last_of_backup.is_some_and(|pause| now < pause.end);
         let is_on = |of_family: &FamilyPauses| of_family.ends.values().any(|end| now < *end);
         let is_any_on = is_for_backup || pauses.by_family.values().any(is_on);
         self.may_be_on.store(is_any_on, Ordering::Relaxed);
-        is_for_backup || pauses.by_family.get(family).is_some_and(is_on)
+        is_for_backup || family.and_then(|family| pauses.by_family.get(family)).is_some_and(is_on)
     }
 
     /// Returns whether a backup pauses all groups.
     pub(crate) fn holds_all(&self) -> bool {
-        self.holds(NO_FAMILY)
+        self.may_be_on.load(Ordering::Relaxed) && self.holds_by_clock(None)
     }
 
     /// Waits until no backup pauses the node.
     pub(crate) async fn wait_for_end(&self) {
-        self.wait_for_end_in(NO_FAMILY).await;
+        while self.holds_all() {
+            sleep(POLL_EVERY).await;
+        }
     }
 
     /// Waits until neither a backup nor a moment pauses a group.

@@ -67,7 +67,7 @@ use crate::{
         error::{Code, Error, Result},
         hidden::hidden,
     },
-    group::{containment::Culprits, registry::Groups},
+    group::{containment::Culprits, registry::Groups, write_pause::WritePause},
     net::transport::{
         Dialer, Identity, REMOVED, Requests, Standing, external_client::ConnectionLimit,
     },
@@ -106,6 +106,7 @@ pub(crate) struct Shared {
     pub(crate) security: Arc<Security>,
     seed: Option<Arc<Seed>>,
     backups: operations::backup::Backups,
+    write_pause: Arc<WritePause>,
     pub(crate) metrics: Metrics,
     pub(crate) request_gate: Arc<RequestGate>,
     pub(crate) network: Arc<Dialer>,

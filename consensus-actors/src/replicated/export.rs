@@ -67,6 +67,15 @@ pub(crate) async fn read_only_state(group: Arc<dyn CallSink>) -> Result<Exported
 impl HostedType {
     /// Returns the line for a state that a replica has sent. Its key is the stored one.
     pub(crate) fn export_line(&self, key: Option<&str>, state: ExportedState) -> Result<String> {
+        Ok(self.line_of(key, &self.exported_to_json(key, state)?))
+    }
+
+    /// Returns the JSON of the state with a stored key. The thread needs a stack for any state.
+    pub(crate) fn exported_to_json(
+        &self,
+        key: Option<&str>,
+        state: ExportedState,
+    ) -> Result<String> {
         let (form, state) = match state {
             ExportedState::Encoded { form, state } => (form, state),
             ExportedState::Failed(reason) => return Err(not_exported(key, &reason)),
@@ -75,7 +84,7 @@ impl HostedType {
             let message = "the states have the form of a later release; ask a node that is updated";
             return Err(Error::new(Code::NotYet, message));
         }
-        self.read_export_line(key, form, &mut &*state)
+        self.read_as_json(key, form, &mut &*state)
     }
 
     /// Reads one encoded state, and returns its line. The thread needs a stack for any state.
@@ -85,15 +94,22 @@ impl HostedType {
         form: u32,
         input: &mut dyn Read,
     ) -> Result<String> {
+        Ok(self.line_of(key, &self.read_as_json(key, form, input)?))
+    }
+
+    fn read_as_json(&self, key: Option<&str>, form: u32, input: &mut dyn Read) -> Result<String> {
         let to_json = self.of_key(key.unwrap_or_default()).state_to_json;
         let key = key.map(|key| users_key(key, self.is_keyspace()));
         let converted = catch_unwind(AssertUnwindSafe(|| to_json(form, input)));
         let converted = converted.unwrap_or_else(|_| Err("converting it panics".to_owned()));
-        let state = converted.map_err(|reason| not_exported(key, &reason))?;
-        Ok(match key {
+        converted.map_err(|reason| not_exported(key, &reason))
+    }
+
+    fn line_of(&self, key: Option<&str>, state: &str) -> String {
+        match key.map(|key| users_key(key, self.is_keyspace())) {
             Some(key) => format!(r#"{{"key":{},"state":{state}}}"#, Value::from(key)),
             None => format!(r#"{{"state":{state}}}"#),
-        })
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
 /// of its own. An eventual family has no leaders, and so needs only one group.
 ///
 /// For each `#[index]` of `S`, it has a method `by_<name>` that begins a
-/// [`Lookup`](crate::index::Lookup).
+/// [`Lookup`](crate::index::Lookup). For each `#[total]`, it has a method `total_<name>`.
 pub struct Family<S: KeyedState> {
     groups: Arc<[Client<Keyed<S>>]>,
     /// Set if the family is part of a keyspace.
@@ -85,6 +85,7 @@ where
     });
     const MERGE: Option<Machine> = S::MERGE;
     const EVENT_TYPE: Option<crate::schema::EventType> = S::EVENT_TYPE;
+    const LOG_TYPE: Option<crate::schema::EventType> = S::LOG_TYPE;
     const DESCRIPTION: consensus_core::internal::Description = S::DESCRIPTION;
     const INDEX_TYPES: &'static [crate::schema::IndexType] = S::INDEX_TYPES;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;

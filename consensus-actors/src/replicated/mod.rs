@@ -4,10 +4,12 @@
 //! the name and the protocol, and checks the fields. To do without the macros, implement
 //! [`StateMachine`] and [`Replicated`] by hand.
 
+pub(crate) mod changes;
 pub(crate) mod client;
 pub(crate) mod export;
 pub(crate) mod family;
 pub(crate) mod keyspace;
+pub(crate) mod log;
 pub(crate) mod lookup;
 pub(crate) mod scan;
 pub(crate) mod session;
@@ -82,6 +84,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const EVENT_TYPE: Option<schema::EventType> = None;
 
+    /// The type of the items in a log.
+    #[doc(hidden)]
+    const LOG_TYPE: Option<schema::EventType> = None;
+
     /// The commands, each with the type of its reply.
     #[doc(hidden)]
     const REPLY_TYPES: &'static [(&'static str, schema::EventType)] = &[];
@@ -152,12 +158,22 @@ pub trait Replicated: StateMachine {
     }
 }
 
+fn effect_types<S: Replicated>() -> schema::EffectTypes {
+    schema::EffectTypes { events: S::EVENT_TYPE, log: S::LOG_TYPE }
+}
+
 fn schema_of<S: Replicated>() -> Arc<Schema> {
-    Schema::of::<S>(S::argument_defaults, S::EVENT_TYPE, S::REPLY_TYPES)
+    Schema::of::<S>(S::argument_defaults, effect_types::<S>(), S::REPLY_TYPES)
 }
 
 fn locked_type<S: Replicated + Commands>() -> LockedType {
-    LockedType::of::<S>(S::BODIES, S::defaults(), S::EVENT_TYPE, S::REPLY_TYPES, S::INDEX_TYPES)
+    LockedType::of::<S>(
+        S::BODIES,
+        S::defaults(),
+        effect_types::<S>(),
+        S::REPLY_TYPES,
+        S::INDEX_TYPES,
+    )
 }
 
 /// Returns the type of a state machine, with what only this crate knows about it.
@@ -199,6 +215,7 @@ impl HostedType {
                 keeps_sagas: S::KEEPS_SAGAS,
                 merge: S::MERGE,
                 event_type: S::EVENT_TYPE,
+                log_type: S::LOG_TYPE,
                 indexes: S::INDEX_TYPES,
                 index_definitions: S::INDEX_DEFINITIONS,
                 trusted_field: S::TRUSTED_FIELD,

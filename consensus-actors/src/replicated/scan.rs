@@ -51,7 +51,7 @@ const COSTLY_ROUNDS_MAX: usize = 12;
 const SCAN_WEIGHT_BYTES: usize = 384;
 
 /// How many groups a scan asks at a time. Each answers with up to 1 MiB, or with one reply.
-pub(super) const GROUPS_AT_ONCE: usize = 16;
+pub(crate) const GROUPS_AT_ONCE: usize = 16;
 
 /// How many states of a prefix are deleted at a time.
 pub(crate) const DELETES_AT_ONCE: usize = 250;
@@ -200,12 +200,13 @@ pub(crate) fn check_deleted_prefix(prefix: &str) -> Result {
     Ok(())
 }
 
-pub(super) fn check_limit(keys: usize) -> Result {
+pub(crate) fn check_limit(keys: usize) -> Result {
     if (1..=PAGE_KEYS_MAX).contains(&keys) {
         return Ok(());
     }
-    let message =
-        format!("a page has 1 to {PAGE_KEYS_MAX} keys; ask for further pages with `after`");
+    let message = format!(
+        "a page has 1 to {PAGE_KEYS_MAX} keys or items; ask for further pages with `after`"
+    );
     Err(Error::new(Code::InvalidArgument, message))
 }
 
@@ -349,7 +350,7 @@ impl ScanPlan {
                     }
                     bytes += key.len() + answer.len();
                     range.limit -= 1;
-                    items.push((users_key(&key, table.is_some()).to_owned(), answer));
+                    items.push((into_users_key(key, table.is_some()), answer));
                 }
                 let Some(next) = page.next else { return Ok(Page { items, next: None }) };
                 let is_full = range.limit == 0 || bytes >= PAGE_BYTES;
@@ -445,7 +446,7 @@ async fn confirm(part: &mut Part, deadline: Option<Duration>) -> Result {
 }
 
 /// Returns a linearizable query of a part's span.
-pub(super) fn query_of<R>(part: &Part, query: EffectQuery, deadline: Option<Duration>) -> Call<R> {
+pub(crate) fn query_of<R>(part: &Part, query: EffectQuery, deadline: Option<Duration>) -> Call<R> {
     let level = match part.confirmed {
         Some(token) => ReadLevel::After { index: token.index() },
         None => ReadLevel::Linearizable,
@@ -504,6 +505,12 @@ async fn read_parts<'a>(
         merged.cut_to_size(PAGE_BYTES, order);
     }
     Ok(merged)
+}
+
+/// Does what [`users_key`] does, without a copy.
+pub(super) fn into_users_key(mut stored: String, is_in_keyspace: bool) -> String {
+    stored.drain(..stored.len() - users_key(&stored, is_in_keyspace).len());
+    stored
 }
 
 /// Returns a page that is not the last. The next one begins after its last key.

@@ -136,6 +136,7 @@ impl fmt::Display for DisplayKey<'_> {
             Key::Index(name) => write!(f, "index `{name}`"),
             Key::State => f.write_str("state"),
             Key::Events => f.write_str("type of events"),
+            Key::Log => f.write_str("type of the log"),
             Key::Option(name) => write!(f, "option `{name}`"),
             Key::Type(name) => write!(f, "type `{name}`"),
             Key::Variant(of, name) => write!(f, "variant `{name}` of `{of}`"),
@@ -154,6 +155,7 @@ struct Comparison<'a> {
     in_state: SortedSet<String>,
     in_commands: SortedSet<String>,
     in_replies: SortedSet<String>,
+    in_log: SortedSet<String>,
 }
 
 impl<'a> Comparison<'a> {
@@ -165,11 +167,12 @@ impl<'a> Comparison<'a> {
             reached_now
         };
         let in_state = both(|key| *key == Key::State);
-        let in_commands = both(|key| matches!(key, Key::Argument(..) | Key::Events));
+        let in_commands = both(|key| matches!(key, Key::Argument(..) | Key::Events | Key::Log));
+        let in_log = both(|key| *key == Key::Log);
         let in_replies = find_reachable_types(&former, |key| matches!(key, Key::Reply(_)));
         let next_version =
             if program.version > locked.version { program.version } else { locked.version + 1 };
-        Self { locked, former, program, next_version, in_state, in_commands, in_replies }
+        Self { locked, former, program, next_version, in_state, in_commands, in_replies, in_log }
     }
 
     fn is_raised(&self) -> bool {
@@ -228,7 +231,12 @@ impl<'a> Comparison<'a> {
                 let is_of = |key: &Key| key.label() == Some(of);
                 !lines.iter().all(|lines| lines.keys().any(is_of))
             }
-            Key::Events | Key::Option(_) | Key::Command(_) | Key::Index(_) | Key::State => false,
+            Key::Events
+            | Key::Log
+            | Key::Option(_)
+            | Key::Command(_)
+            | Key::Index(_)
+            | Key::State => false,
         }
     }
 
@@ -275,6 +283,7 @@ impl<'a> Comparison<'a> {
                     self.next_version
                 ),
             ),
+            Key::Log => self.judge_added_log(),
             Key::Option(_) => judge_option(),
             Key::Argument(..) if new.ends_with(OPTIONAL) => (
                 Safe,
@@ -288,6 +297,9 @@ impl<'a> Comparison<'a> {
                  `#[arg(default)]`"
                     .to_owned(),
             ),
+            Key::Field(of, _) | Key::Variant(of, _) if self.in_log.contains(outer_type(of)) => {
+                self.judge_added_to_log(key, new)
+            }
             Key::Field(of, name) => self.judge_added_field(of, name, new),
             Key::Variant(of, _) => {
                 let next = self.next_version;
@@ -300,6 +312,34 @@ impl<'a> Comparison<'a> {
                 (Safe, "the lock file will record it".to_owned())
             }
             Key::State | Key::Type(_) => self.judge_type(key),
+        }
+    }
+
+    fn judge_added_log(&self) -> (Verdict, String) {
+        let guard =
+            format!("commands append only where `cx.version()` is {} or later", self.next_version);
+        self.suggest_raise().map_or_else(
+            || (SafeIf, guard.clone()),
+            |raise| (Unsafe, format!("{raise}, and let {guard}")),
+        )
+    }
+
+    /// Judges a new field or variant. Items are never rewritten, so all releases must encode them alike.
+    fn judge_added_to_log(&self, key: &Key, new: &str) -> (Verdict, String) {
+        let omitted =
+            "an `Option` with `#[serde(default, skip_serializing_if = \"Option::is_none\")]`";
+        let guard =
+            format!("it is used only where `cx.version()` is {} or later", self.next_version);
+        let is_field = matches!(key, Key::Field(..));
+        match self.suggest_raise() {
+            _ if is_field && !(new.starts_with("option<") && new.ends_with(OPTIONAL)) => {
+                (Unsafe, format!("the stored items do not have it: make it {omitted}"))
+            }
+            Some(raise) => {
+                (Unsafe, format!("replicas of two releases would store other items: {raise}"))
+            }
+            None if is_field => (SafeIf, format!("it is {omitted}, and {guard}")),
+            None => (SafeIf, guard),
         }
     }
 
@@ -400,6 +440,7 @@ impl<'a> Comparison<'a> {
                 return (Safe, "the lock file will no longer record it".to_owned());
             }
             Key::Events => EVENTS_ARE_STORED.to_owned(),
+            Key::Log => ITEMS_ARE_STORED.to_owned(),
             Key::Index(_) => return judge_index_version(),
             Key::Option(_) => return judge_option(),
             Key::State | Key::Type(_) => return self.judge_type(key),
@@ -410,9 +451,10 @@ impl<'a> Comparison<'a> {
     fn judge_changed(&self, key: &Key, old: &str, new: &str) -> (Verdict, String) {
         match key {
             Key::Command(_) => (Safe, String::new()),
-Key::Index(_) => judge_changed_index(old, new),
+            Key::Index(_) => judge_changed_index(old, new),
             Key::Reply(_) => judge_reply(key, Some(old), Some(new)),
             Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()),
+            Key::Log => (Unsafe, ITEMS_ARE_STORED.to_owned()),
             Key::Option(_) => judge_option(),
             Key::Body(name) => {
                 let next = self.next_version;
@@ -554,6 +596,8 @@ fn judge_reply(key: &Key, old: Option<&str>, new: Option<&str>) -> (Verdict, Str
         another command";
     (Unsafe, why.to_owned())
 }
+
+const ITEMS_ARE_STORED: &str = "items are never rewritten: keep their type, and add variants to it";
 
 const EVENTS_ARE_STORED: &str =
     "subscribers must read the retained events: keep their type, and add variants to it";

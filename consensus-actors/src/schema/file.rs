@@ -153,7 +153,7 @@ impl Key {
             Self::Command(_) | Self::Argument(..) => 0,
             Self::Default(..) => 1,
             Self::Body(_) | Self::Reply(_) | Self::Index(_) => 2,
-            Self::Events | Self::Option(_) | Self::State => 3,
+            Self::Events | Self::Log | Self::Option(_) | Self::State => 3,
             Self::Type(_) | Self::Variant(..) | Self::Field(..) => 4,
         }
     }
@@ -170,6 +170,7 @@ impl fmt::Display for Key {
             Self::Index(name) => write!(f, "index {name}"),
             Self::State => f.write_str("state"),
             Self::Events => f.write_str("events"),
+            Self::Log => f.write_str("log"),
             Self::Option(name) => write!(f, "option {name}"),
             Self::Type(name) => write!(f, "type {name}"),
             Self::Variant(of, name) => write!(f, "{of}::{name}"),
@@ -211,6 +212,9 @@ impl FromStr for Key {
         }
         if text == "events" {
             return Ok(Self::Events);
+        }
+        if text == "log" {
+            return Ok(Self::Log);
         }
         if text == "state" {
             return Ok(Self::State);

@@ -4,9 +4,12 @@ use consensus_core::index::{Definition, encode};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{format::Format, tracer::trace, type_traces::TypeTraces};
-use crate::base::arguments::{RawArgument, read_argument};
+use crate::base::{
+    arguments::{RawArgument, read_argument},
+    json::ToJson,
+};
 
-/// What `#[index]` knows about an index.
+/// What `#[index]` or `#[total]` knows about its method.
 #[derive(Clone, Copy)]
 pub struct IndexType {
     /// Its name and version.
@@ -19,6 +22,8 @@ pub struct IndexType {
     pub body: u64,
     /// Whether only the program itself may use it.
     pub is_program_only: bool,
+    /// Converts a value of a total.
+    pub to_json: ToJson,
     /// The parts of a value that is a tuple. Any other value is a single part.
     pub parts: &'static [ValuePart],
 }

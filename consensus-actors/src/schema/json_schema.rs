@@ -48,6 +48,13 @@ impl Schemas {
         self.schema(&format)
     }
 
+    /// Returns the definition of a named type in place of a reference to it.
+    pub(crate) fn resolved(&self, schema: Value) -> Value {
+        let name = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next());
+        let definition = name.and_then(|name| self.components.get(name));
+        definition.cloned().unwrap_or(schema)
+    }
+
     /// Returns the schema of the values of an index.
     pub(crate) fn of_index(&mut self, index: &super::IndexType) -> Value {
         let format = index.trace(&mut self.traces);

@@ -6,6 +6,7 @@
 //! one must be able to read it, too. The group itself makes the same comparison (`recorded.rs`), so
 //! the file only warns earlier.
 
+pub(crate) use self::shape::EffectTypes;
 use std::{
     fs::{File, OpenOptions},
     io::{self, Read, Seek, SeekFrom, Write},
@@ -52,11 +53,11 @@ impl LockedType {
     pub(crate) fn of<S: StateMachine>(
         bodies: &[(&str, &str)],
         defaults: Vec<(&str, &str, String)>,
-        events: Option<EventType>,
+        effects: EffectTypes,
         replies: &[(&str, EventType)],
         indexes: &[IndexType],
     ) -> Self {
-        let mut program = describe::<S>(bodies, defaults, events, replies);
+        let mut program = describe::<S>(bodies, defaults, effects, replies);
         program.lines.extend(indexes.iter().map(shape::describe_index));
         Self(program)
     }
@@ -87,10 +88,10 @@ pub(crate) fn check(
 fn describe<S: StateMachine>(
     bodies: &[(&str, &str)],
     defaults: Vec<(&str, &str, String)>,
-    events: Option<EventType>,
+    effects: EffectTypes,
     replies: &[(&str, EventType)],
 ) -> Program {
-    let mut lines = shape::describe::<S>(bodies, defaults, events, replies);
+    let mut lines = shape::describe::<S>(bodies, defaults, effects, replies);
     if denies_unknown_fields::<S>() {
         lines.insert(shape::Key::Option(changes::DENIES_UNKNOWN_FIELDS.to_owned()), String::new());
     }

@@ -15,7 +15,7 @@ use consensus_core::{
 };
 
 use super::{
-    EventType,
+    EffectTypes, EventType,
     file::{self, Sections},
     format::UNTRACED,
     keyspace::Types,
@@ -40,10 +40,10 @@ impl Schema {
     /// Traces the types of `S`, once in a process.
     pub(crate) fn of<S: StateMachine>(
         defaults: Defaults,
-        events: Option<EventType>,
+        effects: EffectTypes,
         replies: &'static [(&'static str, EventType)],
     ) -> Arc<Self> {
-        let describe = move || super::describe::<S>(&[], defaults(), events, replies);
+        let describe = move || super::describe::<S>(&[], defaults(), effects, replies);
         Self::once(TypeId::of::<S>(), &|| catch_unwind(describe).ok().map(Types::from))
     }
 

@@ -33,6 +33,8 @@ pub(super) enum Key {
     State,
     /// The type of the events.
     Events,
+    /// The type of the items in a log.
+    Log,
     /// The reply of a command.
     Reply(String),
     /// An option about effects.
@@ -51,11 +53,18 @@ pub(super) type Lines = SortedMap<Key, String>;
 /// The end of the format of an argument or a field that may be missing.
 pub(super) const OPTIONAL: &str = ", optional";
 
-/// The type of a state's events, or of a command's reply.
+/// The type of a state's events or items, or of a command's reply.
 #[derive(Clone, Copy)]
 pub struct EventType {
     pub(super) trace: fn(&mut TypeTraces) -> Format,
     pub(crate) to_json: ToJson,
+}
+
+/// The types of a state's events, and of the items in its log.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct EffectTypes {
+    pub(crate) events: Option<EventType>,
+    pub(crate) log: Option<EventType>,
 }
 
 impl EventType {
@@ -70,7 +79,7 @@ impl EventType {
 pub(super) fn describe<S: StateMachine>(
     bodies: &[(&str, &str)],
     defaults: Vec<(&str, &str, String)>,
-    events: Option<EventType>,
+    effects: EffectTypes,
     replies: &[(&str, EventType)],
 ) -> Lines {
     let mut shape = Shape::default();
@@ -81,8 +90,14 @@ pub(super) fn describe<S: StateMachine>(
     }
     let state = shape.text(&state);
     shape.lines.insert(Key::State, state);
-    shape.add_effects(events, S::EFFECTS);
+    shape.add_effects(effects.events, S::EFFECTS);
     shape.add_types();
+    if let Some(log) = effects.log {
+        let format = (log.trace)(&mut shape.traces);
+        let text = shape.text(&format);
+        shape.lines.insert(Key::Log, text);
+        shape.add_types();
+    }
     // These come last, so that a new reply changes the label of no stored type.
     for (command, reply) in replies {
         let format = (reply.trace)(&mut shape.traces);
@@ -277,6 +292,7 @@ impl Key {
             | Self::Reply(_)
             | Self::Index(_)
             | Self::Events
+            | Self::Log
             | Self::Option(_)
             | Self::State => None,
         }
@@ -299,6 +315,7 @@ impl Key {
             | Self::Reply(_)
             | Self::Index(_)
             | Self::Events
+            | Self::Log
             | Self::Option(_)
             | Self::State => self.clone(),
         }

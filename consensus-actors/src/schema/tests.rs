@@ -49,7 +49,7 @@ impl<S: Any + Clone + Default, A: Any + Clone> StateMachine for Of<S, A> {
 
 /// Returns the lines of a state, without those of the command.
 fn traced<S: Any + Clone + Default>() -> Vec<String> {
-    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new(), None, &[]);
+    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new(), shape::EffectTypes::default(), &[]);
     let lines = lines.iter().map(|(key, text)| format!("{key} = {text}"));
     lines.filter(|line| !line.starts_with("command")).collect()
 }
@@ -344,8 +344,26 @@ fn each_change_is_judged() {
     const OLD: &str = "command add; command add.by = u32; command add.of = Item; body add = 1; \
         default add.of = \"A\"; state = Kv; Kv.a = u64; Kv.b = text, optional; Kv.i = Item; Item.n = u8; Kv.k = Kind; \
         Kind::Old = nothing; command pay; reply pay = Paid; Paid.cents = u64; \
-        Paid.note = option<text>, optional";
+        Paid.note = option<text>, optional; log = Entry; Entry.cents = u64";
     let cases = [
+        (2, 2, "; log = text", "; log = Entry", Verdict::Unsafe, "never rewritten"),
+        (
+            2,
+            1,
+            "; Entry.fee = u8, optional",
+            "",
+            Verdict::Unsafe,
+            "the stored items do not have it",
+        ),
+        (
+            1,
+            1,
+            "; Entry.fee = option<u8>, optional",
+            "",
+            Verdict::Unsafe,
+            "would store other items",
+        ),
+        (2, 1, "; Entry.fee = option<u8>, optional", "", Verdict::SafeIf, "skip_serializing_if"),
         (2, 1, "; reply pay = text", "; reply pay = Paid", Verdict::Unsafe, "another command"),
         (2, 1, "", "; Paid.note = option<text>, optional", Verdict::Unsafe, "misread"),
         (1, 1, "; Paid.fee = u8", "", Verdict::Unsafe, "misread"),

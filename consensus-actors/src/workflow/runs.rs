@@ -25,7 +25,11 @@ use crate::{
         pending_call::CallSink,
     },
     node::Shared,
-    replicated::{family::Family, lookup::plan::LookupPlan, scan::Page},
+    replicated::{
+        family::Family,
+        lookup::{conditions::keep_encoded, plan::LookupPlan},
+        scan::Page,
+    },
 };
 
 /// An order for all runs is sent to so many at once.
@@ -116,7 +120,7 @@ impl Runs {
     fn lookup(&self, status: Status) -> Result<LookupPlan> {
         let value = Bound::Included(index::encode(&status).expect("an enum can be indexed"));
         let mut plan = LookupPlan::new(self.roots.clone(), BY_STATUS);
-        plan.keep_values(&value, &value)?;
+        keep_encoded(&mut plan.request.wanted, &value, &value)?;
         Ok(plan)
     }
 

@@ -32,10 +32,8 @@ use crate::{
 const STATE_NAME: &str = "workflow_run";
 const TIMER_NAME: &str = "wake";
 
-pub(super) const BY_STATUS: Definition =
-    Definition { name: "status", version: 1, is_multi_valued: false, code: 0 };
-pub(super) const BY_VERSION: Definition =
-    Definition { name: "version", version: 1, is_multi_valued: false, code: 0 };
+pub(super) const BY_STATUS: Definition = Definition::plain("status");
+pub(super) const BY_VERSION: Definition = Definition::plain("version");
 
 /// The outbox has room for so many messages beyond the backlog at which new runs are refused.
 /// Sleeping runs that wake up need that room.
@@ -194,6 +192,7 @@ impl<W: Workflow> Replicated for Run<W> {
             value_type: "Status",
             body: 0,
             is_program_only: false,
+            to_json: json::untyped,
             parts: &[ValuePart::of::<Status>()],
         },
         IndexType {
@@ -202,6 +201,7 @@ impl<W: Workflow> Replicated for Run<W> {
             value_type: "u32",
             body: 0,
             is_program_only: false,
+            to_json: json::untyped,
             parts: &[ValuePart::of::<u32>()],
         },
     ];

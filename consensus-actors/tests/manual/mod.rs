@@ -11,6 +11,7 @@ mod moments;
 mod monitoring;
 pub(crate) mod partitions;
 mod protocols;
+mod records;
 mod releases;
 mod sagas;
 mod sessions;

@@ -1,6 +1,6 @@
 //! `docs/partitions.md`
 
-#[path = "../../../examples/ledger/book.rs"]
+#[path = "../../../examples/cashbook/book.rs"]
 pub(crate) mod book;
 
 use consensus_actors::{Node, Result};

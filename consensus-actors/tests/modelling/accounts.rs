@@ -1,18 +1,15 @@
 //! A prepaid account. It holds only what its commands need for their decisions.
 
-use consensus_actors::prelude::*;
+use consensus_actors::{effects::Sink, prelude::*};
 use time::UtcOffset;
 
-use crate::modelling::{
-    calendar::next_fee_time,
-    ledger::{ENTRIES_PER_PAGE, Entry, LEDGER, ledger_page, page_key},
-};
+use crate::modelling::calendar::next_fee_time;
 
 pub(crate) const FEE_CENTS: i64 = 500;
+pub(crate) const ARCHIVE: Sink<()> = Sink::named("archive");
 
-// So few events are retained that a test can quickly outrun a cursor.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String, outbox, events = Entry, retain(events = 100))]
+#[replica(keyed = String, log = Entry, outbox)]
 pub(crate) struct Account {
     status: Status,
     cents: i64,
@@ -20,14 +17,19 @@ pub(crate) struct Account {
     utc_offset_seconds: i32,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) number: u64,
+    pub(crate) cents: i64,
+    pub(crate) time: WallTime,
+}
+
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, Deterministic)]
 enum Status {
     #[default]
     Unused,
     Open,
-    Archiving {
-        page: u64,
-    },
+    Archiving,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -39,7 +41,6 @@ pub(crate) struct Summary {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Refused {
     Exists,
-    BadId,
     BadOffset,
     NotOpen,
     TooLittleMoney,
@@ -51,10 +52,6 @@ impl Account {
     fn open(&mut self, utc_offset_seconds: i32, cx: &mut Cx<Self>) -> Result<(), Refused> {
         if self.status != Status::Unused {
             return Err(Refused::Exists);
-        }
-        // The id becomes the first part of the keys of the ledger.
-        if cx.key().contains('/') || cx.key().len() > 256 {
-            return Err(Refused::BadId);
         }
         UtcOffset::from_whole_seconds(utc_offset_seconds).map_err(|_| Refused::BadOffset)?;
         self.status = Status::Open;
@@ -90,13 +87,14 @@ impl Account {
     fn close(&mut self, cx: &mut Cx<Self>) -> Result<(), Refused> {
         self.require_open()?;
         cx.cancel("fee");
-        self.archive_from(0, cx);
+        self.status = Status::Archiving;
+        cx.send(ARCHIVE, ());
         Ok(())
     }
 
     #[command(internal)]
-    fn page_archived(&mut self, page: u64, cx: &mut Cx<Self>) {
-        self.archive_from(page + 1, cx);
+    fn discard(&mut self, cx: &mut Cx<Self>) {
+        cx.delete();
     }
 
     #[query]
@@ -116,29 +114,14 @@ impl Account {
     }
 
     fn book(&mut self, cents: i64, time: WallTime, cx: &mut Cx<Self>) {
-        let entry = Entry { number: self.entry_count, cents, time };
+        cx.append(Entry { number: self.entry_count, cents, time });
         self.cents += cents;
         self.entry_count += 1;
-
-        let key = page_key(cx.key(), entry.number / ENTRIES_PER_PAGE);
-        cx.send(LEDGER.at(key), ledger_page::Append { entry });
-        cx.emit(entry);
     }
 
     fn schedule_fee(&self, after: WallTime, cx: &mut Cx<Self>) {
         let due = next_fee_time(after, self.utc_offset_seconds)
             .expect("`open` has checked the offset, and the year is below 9999");
         cx.schedule("fee", due, account::ChargeFee { due });
-    }
-
-    fn archive_from(&mut self, page: u64, cx: &mut Cx<Self>) {
-        let page_count = self.entry_count.div_ceil(ENTRIES_PER_PAGE);
-        if page == page_count {
-            cx.delete();
-            return;
-        }
-        self.status = Status::Archiving { page };
-        let account = cx.key().to_owned();
-        cx.send(LEDGER.at(page_key(&account, page)), ledger_page::Export { account, page });
     }
 }

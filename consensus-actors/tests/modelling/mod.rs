@@ -1,8 +1,6 @@
-//! The service of `docs/modelling.md`: prepaid accounts with a ledger and a monthly fee. Its read
-//! model is in `postgres/read_model.rs`.
+//! The service of `docs/modelling.md`: prepaid accounts with a history and a monthly fee.
 
-pub(crate) mod accounts;
+mod accounts;
 mod calendar;
-pub(crate) mod ledger;
-pub(crate) mod service;
-pub(crate) mod tests;
+mod service;
+mod tests;

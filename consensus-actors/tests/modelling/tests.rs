@@ -10,20 +10,19 @@ use tokio::{
 };
 
 use crate::modelling::{
-    accounts::{Account, FEE_CENTS, Refused, Summary},
+    accounts::{Account, Entry, FEE_CENTS, Refused, Summary},
     calendar::next_fee_time,
-    ledger::{Entry, LedgerPage, page_key},
-    service::{Archive, Billing, billing},
+    service::{Archive, billing},
 };
 
 /// How long to wait for a condition.
-pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// A write to the archive, which waits until the test answers it.
-pub(crate) struct Put {
+struct Put {
     name: String,
     entries: Vec<Entry>,
-    pub(crate) answer: oneshot::Sender<Result>,
+    answer: oneshot::Sender<Result>,
 }
 
 impl Archive for mpsc::Sender<Put> {
@@ -35,21 +34,21 @@ impl Archive for mpsc::Sender<Put> {
     }
 }
 
-pub(crate) async fn next_put(puts: &mut mpsc::Receiver<Put>) -> Put {
+async fn next_put(puts: &mut mpsc::Receiver<Put>) -> Put {
     timeout(TIME_LIMIT, puts.recv()).await.expect("the archive is called").unwrap()
 }
 
 /// Starts the service with three empty accounts, just after a due time. So no fee surprises a test,
 /// whatever the date is.
-pub(crate) async fn start() -> Result<(MemoryCluster, Billing, mpsc::Receiver<Put>)> {
+async fn start() -> Result<(MemoryCluster, Family<Account>, mpsc::Receiver<Put>)> {
     let cluster = MemoryCluster::start(1)?;
     let (archive, puts) = mpsc::channel(1);
-    let billing = billing(&cluster.nodes()[0], archive).await?;
+    let accounts = billing(&cluster.nodes()[0], archive).await?;
     skip_due_times(&cluster, 1).await?;
     for id in ["ada", "adam", "bob"] {
-        billing.accounts.at(id).open(0).await?.unwrap();
+        accounts.at(id).open(0).await?.unwrap();
     }
-    Ok((cluster, billing, puts))
+    Ok((cluster, accounts, puts))
 }
 
 /// Jumps to an hour after the last of the next due times, and returns those times.
@@ -67,23 +66,23 @@ async fn skip_due_times(cluster: &MemoryCluster, count: usize) -> Result<Vec<Wal
 }
 
 /// Makes `count` deposits of one cent.
-pub(crate) async fn deposit_cents(accounts: &Family<Account>, id: &str, count: u32) -> Result {
+async fn deposit_cents(accounts: &Family<Account>, id: &str, count: u32) -> Result {
     let replies =
         try_join_all((0..count).map(|_| accounts.at(id).deposit(1).into_future())).await?;
     assert!(replies.iter().all(Result::is_ok));
     Ok(())
 }
 
-async fn entries_of_ada(ledger: &Family<LedgerPage>) -> Result<Vec<Entry>> {
-    let found = ledger.scan().prefix("ada/").limit(20).query(|page| page.entries()).await?;
-    assert_eq!(found.next, None);
-    Ok(found.items.into_iter().flat_map(|(_, entries)| entries).collect())
+async fn entries_of_ada(accounts: &Family<Account>) -> Result<Vec<Entry>> {
+    let page = accounts.at("ada").log().limit(50).await?;
+    assert_eq!(page.next, None);
+    Ok(page.items.into_iter().map(|item| item.value).collect())
 }
 
 // Goal: an account enforces its rules alone. Ten concurrent calls compete for the money for three.
 #[tokio::test]
 async fn account_enforces_its_rules() -> Result {
-    let (_cluster, Billing { accounts, .. }, _puts) = start().await?;
+    let (_cluster, accounts, _puts) = start().await?;
     let ada = accounts.at("ada");
     ada.deposit(100).await?.unwrap();
     try_join_all((0..10).map(|_| ada.spend(30).into_future())).await?;
@@ -91,7 +90,6 @@ async fn account_enforces_its_rules() -> Result {
 
     assert_eq!(ada.open(0).await?, Err(Refused::Exists));
     assert_eq!(accounts.at("eve").deposit(1).await?, Err(Refused::NotOpen));
-    assert_eq!(accounts.at("ada/1").open(0).await?, Err(Refused::BadId));
     assert_eq!(accounts.at("eve").open(i32::MAX).await?, Err(Refused::BadOffset));
     Ok(())
 }
@@ -99,7 +97,7 @@ async fn account_enforces_its_rules() -> Result {
 // Goal: the index lists only debtors, the largest debt first, and follows a deposit at once.
 #[tokio::test]
 async fn index_lists_the_debtors() -> Result {
-    let (cluster, Billing { accounts, .. }, _puts) = start().await?;
+    let (cluster, accounts, _puts) = start().await?;
     accounts.at("ada").deposit(100).await?.unwrap();
     accounts.at("adam").deposit(500).await?.unwrap();
     skip_due_times(&cluster, 1).await?;
@@ -111,48 +109,30 @@ async fn index_lists_the_debtors() -> Result {
     Ok(())
 }
 
-// Goal: a scan returns one account's entries in order. There are more than ten pages, and another
-// account's id begins with the same letters.
-#[tokio::test]
-async fn ledger_is_read_in_order() -> Result {
-    let (cluster, Billing { accounts, ledger }, _puts) = start().await?;
-    deposit_cents(&accounts, "ada", 330).await?;
-    deposit_cents(&accounts, "adam", 1).await?;
-    cluster.settle().await?;
-
-    let entries = entries_of_ada(&ledger).await?;
-    assert!(entries.iter().map(|entry| entry.number).eq(0..330));
-    assert_eq!(ledger.scan().prefix("ada/").keys().await?.items.len(), 11);
-    Ok(())
-}
-
 // Goal: nothing is deleted before the archive has it, and everything is deleted afterwards. The
-// first write of each page fails, and its repeat has the same name.
+// first write fails, and its repeat has the same name.
 #[tokio::test]
-async fn pages_are_deleted_only_after_they_are_archived() -> Result {
-    let (cluster, Billing { accounts, ledger }, mut puts) = start().await?;
+async fn account_is_deleted_only_after_it_is_archived() -> Result {
+    let (cluster, accounts, mut puts) = start().await?;
     let ada = accounts.at("ada");
-    deposit_cents(&accounts, "ada", 70).await?;
+    deposit_cents(&accounts, "ada", 1_070).await?;
     ada.close().await?.unwrap();
     assert_eq!(ada.deposit(1).await?, Err(Refused::NotOpen));
 
+    let failing = next_put(&mut puts).await;
+    failing.answer.send(Err(Error::application("the archive is down"))).unwrap();
     let mut archived = Vec::new();
-    for page in 0..3 {
-        let failing = next_put(&mut puts).await;
-        failing.answer.send(Err(Error::application("the archive is down"))).unwrap();
-
+    for page in 0..2 {
         let put = next_put(&mut puts).await;
-        assert_eq!(put.name, failing.name);
-        assert!(put.name.starts_with(&page_key("ada", page)));
-        assert_eq!(ledger.at(page_key("ada", page)).entries().await?, put.entries);
-        assert_eq!(ada.summary().await?.entry_count, 70);
+        assert_eq!(put.name == failing.name, page == 0);
+        assert_eq!(ada.summary().await?.entry_count, 1_070);
         archived.extend(put.entries);
         put.answer.send(Ok(())).unwrap();
     }
     cluster.settle().await?;
 
-    assert!(archived.iter().map(|entry| entry.number).eq(0..70));
-    assert!(ledger.scan().keys().await?.items.is_empty());
+    assert!(archived.iter().map(|entry| entry.number).eq(0..1_070));
+    assert_eq!(entries_of_ada(&accounts).await?, []);
     assert_eq!(accounts.scan().keys().await?.items, ["adam", "bob"]);
     Ok(())
 }
@@ -160,7 +140,7 @@ async fn pages_are_deleted_only_after_they_are_archived() -> Result {
 // Goal: an account that gets the id of a deleted one does not overwrite that one's archive.
 #[tokio::test]
 async fn reused_id_keeps_the_earlier_archive() -> Result {
-    let (cluster, Billing { accounts, .. }, mut puts) = start().await?;
+    let (cluster, accounts, mut puts) = start().await?;
     let eve = accounts.at("eve");
     let mut names = Vec::new();
     for _ in 0..2 {
@@ -180,12 +160,12 @@ async fn reused_id_keeps_the_earlier_archive() -> Result {
 // clock jumps over three due times, as it does for a cluster that was down.
 #[tokio::test]
 async fn missed_fees_are_charged_once_each() -> Result {
-    let (cluster, Billing { accounts, ledger }, _puts) = start().await?;
+    let (cluster, accounts, _puts) = start().await?;
     let mut due_times = skip_due_times(&cluster, 3).await?;
     assert_eq!(accounts.at("ada").summary().await?.cents, -3 * FEE_CENTS);
 
     due_times.extend(skip_due_times(&cluster, 1).await?);
-    let entries = entries_of_ada(&ledger).await?;
+    let entries = entries_of_ada(&accounts).await?;
     assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.time)), due_times);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 mod migration;
 mod moments;
-mod outside;
+pub(crate) mod outside;
 mod procedures;
 mod releases;
 mod tables;
@@ -155,21 +155,21 @@ impl Bank {
 }
 
 /// A node with its data directory.
-struct Server {
-    node: Node,
-    peer_address: String,
-    data: tempfile::TempDir,
+pub(crate) struct Server {
+    pub(crate) node: Node,
+    pub(crate) peer_address: String,
+    pub(crate) data: tempfile::TempDir,
 }
 
 impl Server {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
         let peer_address = free_address();
         let builder = Node::builder().found_if_empty().peer(1, &peer_address).http("127.0.0.1:0");
         Self { node: builder.data(data.path()).start().unwrap(), peer_address, data }
     }
 
-    fn erase(&self) {
+    pub(crate) fn erase(&self) {
         let mut path = "/v1/erase".to_owned();
         loop {
             let (status, answer) = outside::post(self, &path, serde_json::Value::Null);
@@ -205,6 +205,6 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), future).await.expect("it ends in time")
 }
 
-fn code_of<T>(result: Result<T>) -> Option<Code> {
+pub(crate) fn code_of<T>(result: Result<T>) -> Option<Code> {
     result.err().map(|error| error.code())
 }

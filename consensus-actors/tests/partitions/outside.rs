@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-pub(super) fn agent() -> ureq::Agent {
+pub(crate) fn agent() -> ureq::Agent {
     ureq::Agent::config_builder().http_status_as_error(false).proxy(None).build().into()
 }
 
@@ -23,11 +23,11 @@ fn request(server: &Server, path: &str, body: Option<Value>) -> (u16, Value) {
     (response.status().as_u16(), serde_json::from_str(&text).unwrap())
 }
 
-pub(super) fn get(server: &Server, path: &str) -> (u16, Value) {
+pub(crate) fn get(server: &Server, path: &str) -> (u16, Value) {
     request(server, path, None)
 }
 
-pub(super) fn post(server: &Server, path: &str, body: Value) -> (u16, Value) {
+pub(crate) fn post(server: &Server, path: &str, body: Value) -> (u16, Value) {
     request(server, path, Some(body))
 }
 

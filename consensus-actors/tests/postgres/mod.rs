@@ -17,7 +17,6 @@ mod like_psql;
 mod owners;
 mod plain_sql;
 mod proxy;
-mod read_model;
 mod recovery;
 mod sagas;
 mod server;

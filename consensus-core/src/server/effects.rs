@@ -1,4 +1,4 @@
-//! When the leader fires timers and sends messages.
+//! When the leader fires timers, sends messages and tidies logs.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ impl<C, R> Server<C, R> {
         let tables = self.replica.effects();
         let has_work = tables.timer_count() > 0
             || !tables.outbox().is_empty()
-            || self.outbox.storms.has_excess();
+            || self.outbox.storms.has_excess()
+            || self.replica.untidy_from().is_some();
         self.wake_at = if has_work { self.start_effects(now, out) } else { None };
     }
 
@@ -34,6 +35,7 @@ impl<C, R> Server<C, R> {
     ) {
         let reply = answered.and_then(|answered| read_value(&answered.reply).ok());
         self.timers.on_finished(now.time, call, reply);
+        self.tidying.on_finished(now.time, call, reply);
         self.outbox.on_finished(now.time, call, reply);
         self.drive_effects(now, out);
     }
@@ -75,7 +77,7 @@ impl<C, R> Server<C, R> {
         } else {
             Duration::ZERO
         };
-        let Self { client, config, replica, timers, outbox, .. } = self;
+        let Self { client, config, replica, timers, tidying, outbox, .. } = self;
         let propose = &mut |command: EffectCommand| {
             let ask = Ask::Command(command.to_request());
             client.call(ask, None, Terms::new(stamp, now.time + config.deadline)).ok()
@@ -87,6 +89,8 @@ impl<C, R> Server<C, R> {
         let next_delivery = outbox.deliver(now, sender, replica, out);
         let next_acknowledgement = outbox.acknowledge(now, replica, propose);
         let next_brake = outbox.storms.drive(now.time, replica, propose);
-        [next_firing, next_delivery, next_acknowledgement, next_brake].into_iter().flatten().min()
+        let next_tidying = tidying.drive(now.time, fire_upto, replica, propose);
+        let all = [next_firing, next_delivery, next_acknowledgement, next_brake, next_tidying];
+        all.into_iter().flatten().min()
     }
 }

@@ -39,6 +39,7 @@ mod stopped;
 mod storms;
 mod tenants;
 pub(crate) mod tickets;
+mod tidying;
 mod timers;
 mod waiting;
 
@@ -64,6 +65,7 @@ use self::{
     releases::MemberReleases,
     stamps::Stamps,
     tickets::{REQUESTS_MAX, Requester, Tickets, own_attempt},
+    tidying::Tidying,
     timers::Timers,
 };
 use crate::{
@@ -115,6 +117,7 @@ pub struct Server<C, R> {
     locks: Locks,
     digests: Digests,
     timers: Timers,
+    tidying: Tidying,
     outbox: Outbox,
     region: regions::RegionWork,
     /// When a timer or a message is due next.
@@ -182,6 +185,7 @@ impl<C, R> Server<C, R> {
             locks: Locks::new(&config),
             digests: Digests::new(&config),
             timers: Timers::default(),
+            tidying: Tidying::default(),
             outbox: Outbox::default(),
             region: Default::default(),
             wake_at: None,

@@ -13,7 +13,7 @@ use crate::{
     base::{interface::Interface, msgpack::write_reply},
     contract::read::ReadLevel,
     state::{
-        index::{Definition, IndexedStates, Indexes, LazyIndexes, Values},
+        index::{Definition, IndexedStates, Indexes, LazyIndexes, Values, Visitor},
         items::Options,
         parts::{Key, Parts},
         state_machine::{Cx, StateError, StateMachine, read_state},
@@ -275,12 +275,14 @@ impl<S: StateMachine> IndexedStates for Keyed<S> {
         self.indexes.0.get_or_init(|| self.build_indexes())
     }
 
-    fn build_indexes(&self) -> Indexes {
-        Indexes::build(S::INDEX_DEFINITIONS, &|visit| {
-            for (key, state) in &self.states {
-                visit(key, &values_of(key, Some(state)));
-            }
-        })
+    fn definitions(&self) -> Vec<Definition> {
+        S::INDEX_DEFINITIONS.to_vec()
+    }
+
+    fn for_each_state(&self, visit: Visitor<'_>) {
+        for (key, state) in &self.states {
+            visit(key, &values_of(key, Some(state)));
+        }
     }
 
     fn add_values(&self, key: &str, index: &str, values: &mut Values) {

@@ -13,6 +13,9 @@ pub(crate) mod dot;
 #[doc(hidden)]
 pub mod rows;
 
+// A sorted map that is in memory, or in those rows.
+mod row_map;
+
 // The known bugs of the replica, of its tables and of its server.
 mod mutant;
 
@@ -79,6 +82,10 @@ pub(crate) mod keyspace;
 
 // Which keys a group owns, and how they move to another.
 pub mod spans;
+
+// The logs of states, and the feed of changes.
+#[doc(hidden)]
+pub mod logs;
 
 // The tables of timers, events and messages.
 pub mod effects;

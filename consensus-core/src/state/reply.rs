@@ -26,7 +26,9 @@ pub fn is_encoded_error(reply: &[u8]) -> bool {
 pub type Reply = Result<Bytes, Rejection>;
 
 /// The reason why a committed command or a query has no reply. It is the same on every replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error,
+)]
 #[non_exhaustive]
 pub enum Rejection {
     /// A query panicked, or a reply cannot be encoded without loss. The changes of a command are

@@ -117,6 +117,7 @@ pub(crate) enum TableId {
     TimersByName = 6,
     IndexEntries = 7,
     Pieces = 8,
+    Logs = 9,
 }
 
 /// The rows whose keys have one prefix. Its methods take and return keys without that prefix.

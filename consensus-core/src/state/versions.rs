@@ -108,6 +108,11 @@ impl Versions {
         self.framework >= 9
     }
 
+    /// Returns whether the group stores the logs of states, and can have a feed of changes.
+    pub fn has_logs(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns whether the group can fail a call that ends its replicas, and has a quarantine.
     pub fn has_quarantine(self) -> bool {
         self.framework >= 9

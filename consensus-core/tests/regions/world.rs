@@ -360,7 +360,7 @@ impl<P: LogProtocol> World<P> {
             .filter(|(_, hosted)| hosted.roles.is_some() && hosted.route.is_none())
         {
             let [own, first] = [hosted.server.replica(), &self.groups.replicas[&self.names[group]]]
-                .map(|replica| (states(replica), replica.ownership(), replica.effects().digest()));
+                .map(|replica| (states(replica), replica.ownership(), replica.digest_of_effects()));
             assert_eq!(own, first, "replicas are equal");
         }
     }

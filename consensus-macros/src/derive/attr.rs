@@ -35,9 +35,9 @@ pub(crate) struct Options {
 
 /// The known options of both derives. One type may have both derives, and they read the same
 /// attribute.
-const KNOWN: [&str; 16] = [
+const KNOWN: [&str; 18] = [
     "protocol", "name", "keyed", "version", "upcast", "lock", "snapshot", "settings", "floats",
-    "simulate", "merge", "events", "retain", "outbox", "delete", "crate",
+    "simulate", "merge", "events", "retain", "outbox", "delete", "log", "changes", "crate",
 ];
 const PLANNED: [&str; 4] = ["read", "shards", "commands", "queries"];
 
@@ -66,7 +66,8 @@ impl Options {
                 }
                 "lock" => options.lock = errors.take(entry.string()),
                 "crate" => options.krate = errors.take(entry.path()),
-                "version" | "upcast" | "events" | "retain" | "outbox" | "delete" => {}
+                "version" | "upcast" | "events" | "retain" | "outbox" | "delete" | "log"
+                | "changes" => {}
                 "protocol" => options.protocol = protocol(&entry, errors),
                 "name" => options.name = errors.take(name(&entry)),
                 "keyed" => options.key = errors.take(entry.kind()),

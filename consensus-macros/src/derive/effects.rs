@@ -1,7 +1,7 @@
-//! The options about effects: `events`, `retain`, `outbox` and `delete`.
+//! The options about effects: `events`, `retain`, `outbox`, `delete`, `log` and `changes`.
 
 use proc_macro2::TokenStream;
-use quote::quote;
+use quote::{ToTokens, quote};
 use syn::{Error, Type};
 
 use super::ast::Input;
@@ -19,6 +19,8 @@ pub(crate) struct Effects {
     retained: Option<Limit>,
     outbox: Option<Limit>,
     delete: bool,
+    log: Option<Type>,
+    changes: bool,
 }
 
 impl Effects {
@@ -37,11 +39,25 @@ impl Effects {
                 }
                 "outbox" => effects.outbox = errors.take(entry.flag()).map(|()| OUTBOX),
                 "delete" => effects.delete = errors.take(entry.flag()).is_some(),
+                "log" | "changes" if !is_family_with_log(entries) => errors.at(
+                    &entry.key,
+                    "only a family that is not eventual has logs and a feed: add `keyed = String`",
+                ),
+                "log" => effects.log = errors.take(entry.kind()),
+                "changes" => effects.changes = errors.take(entry.flag()).is_some(),
                 _ => {}
             }
         }
         effects
     }
+}
+
+fn is_family_with_log(entries: &[Entry]) -> bool {
+    let is_eventual = |entry: &Entry| {
+        entry.key == "merge"
+            || (entry.key == "protocol" && entry.to_token_stream().to_string().contains("eventual"))
+    };
+    entries.iter().any(|entry| entry.key == "keyed") && !entries.iter().any(is_eventual)
 }
 
 fn limit(entry: &Entry, items: &str, mut limit: Limit, errors: &mut Errors) -> Limit {
@@ -75,7 +91,7 @@ fn bytes(entry: &Entry) -> syn::Result<usize> {
 
 /// Returns the constants of `Declared`.
 pub(super) fn constants(input: &Input<'_>, private: &TokenStream) -> TokenStream {
-    let Effects { events, retained, outbox, delete } = &input.options.effects;
+    let Effects { events, retained, outbox, delete, log, changes } = &input.options.effects;
     let option = quote!(::core::option::Option);
     let [retained, outbox] =
         [events.as_ref().map(|_| retained.unwrap_or(RETAINED)), *outbox].map(|limit| match limit {
@@ -85,23 +101,29 @@ pub(super) fn constants(input: &Input<'_>, private: &TokenStream) -> TokenStream
             None => quote!(#option::None),
         });
     let is_keyed = input.options.key.is_some();
+    let has_log = log.is_some();
     let events = events.iter();
+    let log = log.iter();
     quote! {
         const EFFECTS: #private::effects::Options = #private::effects::Options {
             events: #retained,
             outbox: #outbox,
             is_deletable: #delete,
             is_keyed: #is_keyed,
+            has_log: #has_log,
+            has_changes: #changes,
             ..#private::effects::Options::NONE
         };
         #(const EVENT_TYPE: #option<#private::EventType> =
             #option::Some(#private::EventType::of::<#events>());)*
+        #(const LOG_TYPE: #option<#private::EventType> =
+            #option::Some(#private::EventType::of::<#log>());)*
     }
 }
 
-/// Returns the implementations of `Emits` and `Deletable`.
+/// Returns the implementations of `Emits`, `Deletable`, `Appends` and `HasChanges`.
 pub(super) fn traits(input: &Input<'_>, private: &TokenStream) -> TokenStream {
-    let Effects { events, delete, .. } = &input.options.effects;
+    let Effects { events, delete, log, changes, .. } = &input.options.effects;
     let ident = &input.item.ident;
     let (generics, types, clause) = input.item.generics.split_for_impl();
     let implement = |name, body| {
@@ -115,5 +137,9 @@ pub(super) fn traits(input: &Input<'_>, private: &TokenStream) -> TokenStream {
         .map(|event_type| implement(quote!(effects::Emits), quote!(type Event = #event_type;)));
     let deletable =
         (*delete && !input.options.is_mergeable()).then(|| implement(quote!(Deletable), quote!()));
-    quote!(#emits #deletable)
+    let item = log.as_ref().map_or_else(|| quote!(#private::NoItem), ToTokens::to_token_stream);
+    let appends =
+        log.as_ref().map(|_| implement(quote!(effects::Appends), quote!(type Item = #item;)));
+    let has_changes = changes.then(|| implement(quote!(HasChanges), quote!(type LogItem = #item;)));
+    quote!(#emits #deletable #appends #has_changes)
 }

@@ -17,7 +17,8 @@ use super::{
 use crate::{crate_path, error::Errors, names, tokens};
 
 /// The options of `#[replica(..)]` that describe a stored state, which a partition is not.
-const OPTIONS_OF_TABLES: [&str; 5] = ["upcast", "floats", "simulate", "merge", "delete"];
+const OPTIONS_OF_TABLES: [&str; 7] =
+    ["upcast", "floats", "simulate", "merge", "delete", "log", "changes"];
 
 /// A field of the struct.
 struct Table<'a> {

@@ -1,4 +1,4 @@
-//! `#[index]` on a method: its checks, and the code that is generated for it.
+//! `#[index]` or `#[total]` on a method: its checks, and the code that is generated for it.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -22,14 +22,24 @@ use crate::{
 /// A method that returns one of these gives a state a value for each item.
 const COLLECTIONS: [&str; 4] = ["Vec", "VecDeque", "BTreeSet", "HashSet"];
 
-/// A well-formed index.
+/// A well-formed index or total.
 pub(crate) struct Index<'a> {
     function: &'a ImplItemFn,
     version: u32,
     is_program_only: bool,
-    /// The type of one value.
-    value: &'a Type,
+    /// The type of one value. A total that returns only amounts has `()`.
+    value: Type,
+    item: Item,
     values_per_state: Count,
+}
+
+/// What a method returns for one value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Item {
+    /// In an index.
+    Value,
+    Amount,
+    ValueAndAmount,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,18 +49,31 @@ enum Count {
     Any,
 }
 
-/// Returns whether an attribute is `#[index]`.
+/// Returns whether an attribute is `#[index]` or `#[total]`.
 pub(crate) fn is_mark(attribute: &Attribute) -> bool {
-    crate_path::own_name(attribute).as_deref() == Some("index")
+    matches!(crate_path::own_name(attribute).as_deref(), Some("index" | "total"))
+}
+
+/// Divides what a total returns for one value into the type of that value, and the rest.
+fn value_of_total(item: &Type, errors: &mut Errors) -> (Type, Item) {
+    let Type::Tuple(tuple) = peel(item) else { return (parse_quote!(()), Item::Amount) };
+    let [value, _amount] = Vec::from_iter(&tuple.elems)[..] else {
+        let help = "for a value with several parts, return `((first, second), amount)`";
+        errors.at_with_help(item, "a total returns an amount, or a value and an amount", help);
+        return (parse_quote!(()), Item::Amount);
+    };
+    (value.clone(), Item::ValueAndAmount)
 }
 
 impl<'a> Index<'a> {
     /// Reads a method as an index. Returns `None` if it is not marked as one, or is invalid.
     pub(crate) fn parse(function: &'a ImplItemFn, errors: &mut Errors) -> Option<Self> {
         let mut marks = function.attrs.iter().filter(|attribute| is_mark(attribute));
-        let Options { version, is_program_only } = parse_options(marks.next()?, errors);
+        let mark = marks.next()?;
+        let kind = crate_path::own_name(mark)?;
+        let Options { version, is_program_only } = parse_options(mark, errors);
         if let Some(second) = marks.next() {
-            errors.at(second, "one `#[index]` is enough");
+            errors.at(second, format!("one `#[{kind}]` is enough"));
         }
         scan::index(function, errors);
         let Some(output) = output_of_plain_getter(function) else {
@@ -63,13 +86,17 @@ impl<'a> Index<'a> {
         };
         let earlier_errors = errors.count();
         types::index_values(output, errors);
-        let (value, values_per_state) = value_type(output);
+        let (returned, values_per_state) = value_type(output);
+        let (value, item) = match &*kind {
+            "total" => value_of_total(returned, errors),
+            _ => (returned.clone(), Item::Value),
+        };
         if ["HashSet<", "HashMap<", "BTreeMap<"]
             .iter()
-            .any(|name| tokens::text(value).contains(name))
+            .any(|name| tokens::text(&value).contains(name))
         {
             errors.at_with_help(
-                value,
+                &value,
                 "a value of an index cannot contain a map or a `HashSet`",
                 "return a `Vec` with one value for each item",
             );
@@ -79,6 +106,7 @@ impl<'a> Index<'a> {
             version,
             is_program_only,
             value,
+            item,
             values_per_state,
         })
     }
@@ -91,12 +119,17 @@ impl<'a> Index<'a> {
         let name = self.name();
         let version = self.version;
         let is_multi_valued = self.values_per_state == Count::Any;
-        let code = state::digest(&(tokens::text(self.value) + &tokens::text(&self.function.block)));
+        let is_total = self.item != Item::Value;
+        // An index keeps the hash that it had before there were totals.
+        let kind = if is_total { "total" } else { "" };
+        let code = [kind, &tokens::text(&self.value), &tokens::text(&self.function.block)].concat();
+        let code = state::digest(&code);
         quote! {
             #private::core::index::Definition {
                 name: #name,
                 version: #version,
                 is_multi_valued: #is_multi_valued,
+                is_total: #is_total,
                 code: #code,
             }
         }
@@ -194,9 +227,20 @@ pub(crate) fn state_machine_items(context: &Context<'_>) -> TokenStream {
         let key = (index.function.sig.inputs.len() > 1).then(|| quote!(__key));
         let result = quote!(<#state>::#method(self, #key));
         let all = if index.values_per_state == Count::One { quote!([#result]) } else { result };
-        quote_spanned! {located(index.value.span())=>
+        let span = match index.item {
+            Item::Value => located(index.value.span()),
+            Item::Amount | Item::ValueAndAmount => located(index.function.sig.output.span()),
+        };
+        let add = match index.item {
+            Item::Value => quote_spanned!(span=> __values.add(__value)),
+            Item::Amount => quote_spanned!(span=> __values.add_amount(&(), __value)),
+            Item::ValueAndAmount => {
+                quote_spanned!(span=> __values.add_amount(&__value.0, &__value.1))
+            }
+        };
+        quote_spanned! {span=>
             #(#cfgs)*
-            #name => #all.iter().for_each(|__value| __values.add(__value)),
+            #name => #all.iter().for_each(|__value| #add),
         }
     });
     quote! {
@@ -226,17 +270,24 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
         let cfgs = ast::cfgs(index.function);
         let definition = index.definition(private);
         let doc = ast::doc_text(index.function);
-        let value_type = tokens::text(index.value);
+        let value_type = tokens::text(&index.value);
         let body = state::digest(&tokens::text(&index.function.block));
         let is_hidden_query = |query: &ast::Operation<'_>| {
             query.mark.program_only && *query.method() == index.function.sig.ident
         };
         let is_program_only = index.is_program_only || block.operations.iter().any(is_hidden_query);
-        let parts = match peel(index.value) {
+        let parts = match peel(&index.value) {
             Type::Tuple(tuple) if !tuple.elems.is_empty() => Vec::from_iter(&tuple.elems),
             single => vec![single],
         };
         let parts = parts.into_iter().map(|part| type_in_module(part, context));
+        let to_json = match index.item {
+            Item::Value => quote!(#private::json::untyped),
+            Item::Amount | Item::ValueAndAmount => {
+                let value = type_in_module(&index.value, context);
+                quote!(#private::json::typed::<#value>)
+            }
+        };
         quote! {
             #(#cfgs)*
             #private::IndexType {
@@ -245,6 +296,7 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
                 value_type: #value_type,
                 body: #body,
                 is_program_only: #is_program_only,
+                to_json: #to_json,
                 parts: &[#(#private::ValuePart::of::<#parts>()),*],
             }
         }
@@ -252,7 +304,7 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
     Some(quote!(const INDEX_TYPES: &'static [#private::IndexType] = &[#(#described),*];))
 }
 
-/// Returns the trait with a method `by_<name>` for each index, and makes it reachable from a family.
+/// Returns the trait with a method for each index and total, and makes it reachable from a family.
 pub(crate) fn lookup_methods(context: &Context<'_>) -> Option<TokenStream> {
     let Context { block, private, state, .. } = context;
     let first = block.indexes.first()?;
@@ -261,14 +313,19 @@ pub(crate) fn lookup_methods(context: &Context<'_>) -> Option<TokenStream> {
     for index in &block.indexes {
         let cfgs = ast::cfgs(index.function);
         let name = index.name();
-        let method = format_ident!("by_{name}", span = index.function.sig.ident.span());
-        let doc =
-            format!("Begins a lookup in the index `{name}`.\n\n{}", ast::doc_text(index.function));
-        let value = type_in_module(index.value, context);
-        let signature = quote!(#(#cfgs)* fn #method(&self) -> #private::Lookup<#state, #value>);
+        let (prefix, purpose, builder) = match index.item {
+            Item::Value => ("by", "a lookup in the index", quote!(#private::Lookup)),
+            Item::Amount | Item::ValueAndAmount => {
+                ("total", "a query of the total", quote!(#private::TotalOf))
+            }
+        };
+        let method = format_ident!("{prefix}_{name}", span = index.function.sig.ident.span());
+        let doc = format!("Begins {purpose} `{name}`.\n\n{}", ast::doc_text(index.function));
+        let value = type_in_module(&index.value, context);
+        let signature = quote!(#(#cfgs)* fn #method(&self) -> #builder<#state, #value>);
         let definition = index.definition(private);
         declarations.push(quote!(#[doc = #doc] #signature;));
-        methods.push(quote!(#signature { #private::Lookup::new(self, #definition) }));
+        methods.push(quote!(#signature { #builder::new(self, #definition) }));
     }
     let name = context.enumeration("Indexes");
     let doc = format!("The lookups of a family of [`{}`].", block.ident);

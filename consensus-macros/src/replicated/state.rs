@@ -50,6 +50,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
             const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
             const EVENT_TYPE: ::core::option::Option<#private::EventType> = #declared::EVENT_TYPE;
+            const LOG_TYPE: ::core::option::Option<#private::EventType> = #declared::LOG_TYPE;
             const INCREMENT: fn(u8) -> u8 = |number| number + 1;
             #indexes
             #program_only

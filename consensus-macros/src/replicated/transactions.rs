@@ -76,8 +76,10 @@ fn check_replies(context: &Context<'_>) -> Option<TokenStream> {
 }
 
 /// The methods of `Cx` whose results do not depend on the time.
-const TIMELESS: [&str; 9] =
-    ["cancel", "delete", "emit", "index", "key", "number", "rng", "send", "version"];
+const TIMELESS: [&str; 11] = [
+    "append", "cancel", "delete", "emit", "index", "key", "number", "rng", "send", "trim_log",
+    "version",
+];
 
 /// Returns whether a command does anything with its context but call these methods.
 fn may_read_time(operation: &Operation<'_>) -> bool {

@@ -24,6 +24,8 @@ mod failover;
 mod http;
 mod identity;
 mod keys;
+#[cfg(feature = "postgres")]
+mod ledger;
 mod load;
 mod machine_lock;
 mod members;

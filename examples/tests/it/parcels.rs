@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Runs `ask` with a new connection to the database.
-fn ask<T>(config: &str, ask: impl AsyncFnOnce(Client) -> T) -> T {
+pub(crate) fn ask<T>(config: &str, ask: impl AsyncFnOnce(Client) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let connected = tokio_postgres::connect(config, NoTls).await;

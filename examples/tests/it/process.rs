@@ -131,6 +131,13 @@ pub(crate) fn bank_command() -> Command {
     command_of(PROGRAM.get_or_init(|| example("bank")))
 }
 
+/// Returns a command for the ledger, without this process's environment variables for the framework.
+#[cfg(feature = "postgres")]
+pub(crate) fn ledger_command() -> Command {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    command_of(PROGRAM.get_or_init(|| example("ledger")))
+}
+
 /// Returns a command for the carts, without this process's environment variables for the framework.
 pub(crate) fn cart_command() -> Command {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();

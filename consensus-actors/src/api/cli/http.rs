@@ -160,6 +160,55 @@ pub(super) fn fits_url(parameters: &[(String, String)]) -> bool {
     parameters.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= 2 << 10
 }
 
+/// Reads a route once. Numbers in the answer are not rounded.
+pub(super) fn get_exactly(
+    node: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+) -> Result<String> {
+    let request = node.agent(TIME_LIMIT).get(node.url(path)).query_pairs(query.iter().cloned());
+    match read_text(request.call()).map_err(|error| no_node_error(node, &error))? {
+        (200, body) => Ok(body),
+        (status, body) => Err(problem_of(status, &body).into()),
+    }
+}
+
+/// Sends a request that changes nothing, and repeats it while its failure may pass, as in an election.
+/// Numbers in the answer are not rounded.
+pub(super) fn post_patiently<T: DeserializeOwned>(
+    node: &Endpoint,
+    path: &str,
+    send: impl Fn(
+        ureq::RequestBuilder<ureq::typestate::WithBody>,
+    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<T> {
+    const PATIENCE: Duration = Duration::from_secs(60);
+    const PAUSE: Duration = Duration::from_millis(500);
+    let url = node.url(path);
+    let began = std::time::Instant::now();
+    let mut ticker = super::progress::Ticker::new();
+    loop {
+        let (error, may_pass): (Error, bool) =
+            match read_text(send(node.agent(TIME_LIMIT).post(&url))) {
+                Ok((200, body)) => {
+                    return serde_json::from_str(&body)
+                        .map_err(|error| super::json::unknown_answer(&error));
+                }
+                Ok((status, body)) => (problem_of(status, &body).into(), is_passing(status)),
+                Err(error) => (no_node_error(node, &error), true),
+            };
+        if error.code() == Code::UnknownPath {
+            let message = "the node's release lacks this; update it, or export with --from-backup";
+            return Err(Error::new(Code::NotYet, message));
+        }
+        if !may_pass || began.elapsed() >= PATIENCE {
+            return Err(error.having(Outcome::NotApplied));
+        }
+        ticker.show(format_args!("trying again after: {error}"));
+        std::thread::sleep(PAUSE);
+    }
+}
+
 /// Reads from a route that also takes its parameters as a form.
 pub(super) fn get_or_post(
     addr: &Endpoint,

@@ -5,6 +5,7 @@ mod availability;
 mod backup;
 mod call;
 mod change;
+mod changes;
 mod config;
 mod cut;
 mod decide;
@@ -21,6 +22,7 @@ mod init;
 mod json;
 mod keys;
 mod layout;
+mod log;
 mod members;
 pub(crate) mod on_disk;
 mod options;
@@ -41,6 +43,7 @@ mod streams;
 mod target;
 mod tls;
 pub mod tools;
+mod total;
 mod tx;
 #[cfg(feature = "workflows")]
 mod workflow;
@@ -132,6 +135,9 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Call(call) => call::call(&call),
         OperatorVerb::Delete(options) => call::delete(&options),
         OperatorVerb::Scan(options) => scan::scan(*options),
+        OperatorVerb::Total(options) => total::total(*options),
+        OperatorVerb::Log(options) => log::log(*options),
+        OperatorVerb::Changes(options) => changes::changes(&options),
         OperatorVerb::Import(options) => import::import(&options),
         OperatorVerb::Export(options) => export::export(&options, None),
         OperatorVerb::Erase(options) => erase::erase(&options),

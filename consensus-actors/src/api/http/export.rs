@@ -1,29 +1,42 @@
-//! Answers with a page of the states themselves.
+//! Answers with a page of the states themselves, or of the items in their logs.
 //!
 //! All pages of an export show one moment. The first one opens it, the cursor names it, and the last
 //! one ends it.
 
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 use actix_web::{HttpResponse, http::header::ContentType};
-use consensus_core::{Outcome, internal::ExportedState, scan::successor};
+use consensus_core::{
+    Outcome,
+    effects::PAGE_LIMIT,
+    internal::{ExportedState, stored_key},
+    scan::{PAGE_KEYS_MAX, successor},
+};
+use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::{
     Request,
     admin::roots_with_states,
-    deadline, moments,
-    scan::{apply_range, refuse_others},
+    deadline,
+    log::{ShownItem, item_to_json},
+    moments,
+    scan::{apply_range, refuse_others, roots_of_family},
 };
 use crate::{
     answers::{OpenedMoment, to_json},
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        json::ToJson,
+    },
+    config::sharding::group_in_family,
     group::hosted::Group,
     net::access::{Intent, Reach},
-    node::{access::authorization::authorize, operations::moments::MomentId},
+    node::{Shared, access::authorization::authorize, operations::moments::MomentId},
     replicated::{
         export::{read_only_state, read_states},
+        log::LogPlan,
         scan::{Page, ScanPlan},
     },
 };
@@ -49,20 +62,86 @@ pub(super) async fn export(request: Request) -> Result<HttpResponse> {
     let group = Arc::clone(&groups[0]);
     // The forms of a table's states count in the versions of its keyspace.
     let kind = node.catalog.group(&group.name)?.kind;
-    let (finished, lines) = oneshot::channel::<Result<Vec<String>>>();
-    // The conversion runs the user's code, and a deeply nested state needs a large stack.
-    node.surroundings.platform.run_blocking(Box::new(move || {
+    let convert = move || {
         let lines = states.into_iter().map(|(key, state)| {
             kind.export_line(key.as_deref().map(|key| group.stored_key(key)).as_deref(), state)
         });
-        finished.send(lines.collect()).ok();
-    }));
-    let lines = lines.await.map_err(|_| Error::stopping(Outcome::NotApplied))??.join(",");
+        lines.collect::<Result<Vec<_>>>()
+    };
+    let lines = convert_on_large_stack(node, convert).await?.join(",");
     let next = Value::from(next);
     let moment = to_json(&moment);
     // A `Value` would round integers of over 64 bits.
     let body = format!(r#"{{"states":[{lines}],"next":{next},"moment":{moment}}}"#);
     Ok(HttpResponse::Ok().content_type(ContentType::json()).body(body))
+}
+
+/// Converts states to JSON. That runs the user's code, and a deeply nested state needs a large stack.
+pub(super) async fn convert_on_large_stack<T: Send + 'static>(
+    node: &Shared,
+    convert: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let (finished, converted) = oneshot::channel();
+    node.surroundings.platform.run_blocking(Box::new(move || drop(finished.send(convert()))));
+    converted.await.map_err(|_| Error::stopping(Outcome::NotApplied))?
+}
+
+pub(super) async fn export_log(request: Request) -> Result<HttpResponse> {
+    #[derive(Serialize)]
+    struct ItemPage {
+        items: Vec<ShownItem>,
+        next: Option<String>,
+        moment: Option<OpenedMoment>,
+    }
+    let groups = roots_of_family(&request.node, &request.path[0])?;
+    let to_json = item_to_json(&groups[0])?;
+    let mut parameters = request.parameters()?;
+    let in_cursor = take_moment_of_cursor(&mut parameters)?;
+    let after =
+        parameters.extract_if(.., |(name, _)| name == "after").last().map(|(_, after)| after);
+    let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
+    let reach = select_keys(parameters, &mut plan)?;
+    for intent in [Intent::export(reach.clone()), Intent::query("log", reach)] {
+        authorize(&request.node, request.caller(), &groups[0], &intent)?;
+    }
+    let read = async |plan| read_items(plan, after.as_deref(), to_json).await;
+    let (Page { items, next }, moment) = in_moment(&request, plan, in_cursor, true, read).await?;
+    Ok(HttpResponse::Ok().json(ItemPage { items, next, moment }))
+}
+
+/// Reads the logs of the next keys. The cursor `after` is the `next` of a log, a colon, and its key.
+async fn read_items(
+    mut scan: ScanPlan,
+    after: Option<&str>,
+    to_json: ToJson,
+) -> Result<Page<ShownItem>> {
+    let (place, first_key) = after.and_then(|after| after.split_once(':')).unwrap_or_default();
+    scan.begin_at(Bound::Included(first_key));
+    let roots = scan.groups.clone();
+    let keys = scan.run().await?.into_keys();
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    for key in &keys.items {
+        if items.len() >= PAGE_KEYS_MAX || bytes >= PAGE_LIMIT.bytes {
+            return Ok(Page { items, next: Some(format!(":{key}")) });
+        }
+        let table = roots[0].table();
+        let root = &roots[group_in_family(table.is_some(), key, roots.len())];
+        let mut log = LogPlan::new(
+            Arc::clone(root),
+            table.map_or_else(|| key.clone(), |table| stored_key(table, key)),
+        );
+        log.after = Some(place.to_owned()).filter(|place| key == first_key && !place.is_empty());
+        let page = log.run().await?;
+        for item in &page.items {
+            bytes += key.len() + item.1.len();
+            items.push(ShownItem::new(item, to_json)?.with_key(key));
+        }
+        if let Some(place) = page.next {
+            return Ok(Page { items, next: Some(format!("{place}:{key}")) });
+        }
+    }
+    Ok(Page { items, next: keys.next.map(|last| format!(":{}", successor(&last))) })
 }
 
 async fn read_single_state(request: &Request, group: &Group) -> Result<StatePage> {
@@ -89,7 +168,20 @@ async fn read_family(request: &Request, groups: &[Arc<Group>]) -> Result<StatePa
     // One state is of one moment anyway.
     let needs_moment = !matches!(reach, Reach::Key(_)) && !groups[0].is_eventual();
     authorize(&request.node, request.caller(), &groups[0], &Intent::export(reach))?;
+    let (Page { items, next }, moment) =
+        in_moment(request, plan, in_cursor, needs_moment, read_states).await?;
+    let states = items.into_iter().map(|(key, state)| (Some(key), state)).collect();
+    Ok(StatePage { states, next, moment })
+}
 
+/// Reads a page in the moment of the request's header or cursor, or else in a new one if it needs one.
+async fn in_moment<T>(
+    request: &Request,
+    mut plan: ScanPlan,
+    in_cursor: Option<MomentId>,
+    needs_moment: bool,
+    read: impl AsyncFnOnce(ScanPlan) -> Result<Page<T>>,
+) -> Result<(Page<T>, Option<OpenedMoment>)> {
     let in_header = moments::in_header(request).await?;
     let owns_moment = in_header.is_none();
     let moment = match (in_header, in_cursor) {
@@ -101,7 +193,7 @@ async fn read_family(request: &Request, groups: &[Arc<Group>]) -> Result<StatePa
     if let Some(moment) = &moment {
         plan.groups = plan.groups.iter().map(|present| moment.sink_for(&**present)).collect();
     }
-    let mut page = read_states(plan).await;
+    let mut page = read(plan).await;
     if let Some(moment) = moment.as_ref().filter(|_| owns_moment) {
         match &mut page {
             Ok(Page { next: Some(key), .. }) => *key = format!("{CURSOR_START}{}:{key}", moment.id),
@@ -110,9 +202,7 @@ async fn read_family(request: &Request, groups: &[Arc<Group>]) -> Result<StatePa
             Ok(_) | Err(_) => moments::close_for(request, moment.id).await,
         }
     }
-    let Page { items, next } = page?;
-    let states = items.into_iter().map(|(key, state)| (Some(key), state)).collect();
-    Ok(StatePage { states, next, moment: moment.as_ref().map(moments::describe) })
+    Ok((page?, moment.as_ref().map(moments::describe)))
 }
 
 /// Returns the moment that the parameter `after` names, and leaves only the key there.

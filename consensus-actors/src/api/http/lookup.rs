@@ -6,7 +6,7 @@ use std::{
 };
 
 use actix_web::HttpResponse;
-use consensus_core::index::{Order, without_text_end};
+use consensus_core::index::{Interval, Order, without_text_end};
 
 use super::{
     Request,
@@ -22,7 +22,10 @@ use crate::{
     },
     group::calls::session::Past,
     net::access::Intent,
-    replicated::lookup::plan::LookupPlan,
+    replicated::lookup::{
+        conditions::{keep_encoded, keep_encoded_prefix},
+        plan::LookupPlan,
+    },
     schema::IndexType,
 };
 
@@ -50,7 +53,7 @@ pub(super) async fn count(request: Request) -> Result<HttpResponse> {
 async fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
     let Request { node, path: [family, index, query], .. } = request;
     let groups = roots_with_states(node, family)?;
-    let index = find_index(family, groups[0].kind.indexes, index)?;
+    let index = find_index(family, groups[0].kind.indexes, "index", index)?;
     let sinks = moments::sinks_of(request, &groups, session).await?;
     let mut plan = LookupPlan::new(sinks, index.definition);
     plan.deadline = deadline(&request.http)?;
@@ -71,10 +74,17 @@ async fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
     Ok(plan)
 }
 
-fn find_index<'a>(family: &str, indexes: &'a [IndexType], name: &str) -> Result<&'a IndexType> {
-    indexes.iter().find(|index| index.definition.name == name).ok_or_else(|| {
-        let known = listed(indexes.iter().map(|index| index.definition.name));
-        let message = format!("{family:?} has no index {name:?} on this node; it has: {known}");
+/// Finds an index or a total, as `kind` says.
+pub(super) fn find_index<'a>(
+    family: &str,
+    all: &'a [IndexType],
+    kind: &str,
+    name: &str,
+) -> Result<&'a IndexType> {
+    let of_kind = || all.iter().filter(|index| index.definition.is_total == (kind == "total"));
+    of_kind().find(|index| index.definition.name == name).ok_or_else(|| {
+        let known = listed(of_kind().map(|index| index.definition.name));
+        let message = format!("{family:?} has no {kind} {name:?} on this node; it has: {known}");
         Error::new(Code::UnknownOperation, message)
     })
 }
@@ -94,23 +104,28 @@ fn apply_parameter(plan: &mut LookupPlan, index: &IndexType, name: &str, text: S
         "after" => plan.cursor = Some(text),
         // The lookup refuses a limit of 0, with a message that names the valid ones.
         "limit" => plan.limit = text.parse().unwrap_or(0),
-        _ => return apply_condition(plan, index, name, &text),
+        _ => return apply_condition(&mut plan.request.wanted, index, name, &text),
     }
     Ok(())
 }
 
 /// Applies `equal`, `prefix`, `start` or `end`.
-fn apply_condition(plan: &mut LookupPlan, index: &IndexType, name: &str, text: &str) -> Result {
+pub(super) fn apply_condition(
+    wanted: &mut Interval,
+    index: &IndexType,
+    name: &str,
+    text: &str,
+) -> Result {
     let value = index.parse(name, text).map_err(|reason| {
         invalid(format!("{reason}; the values of this index are `{}`", index.value_type))
     })?;
     match name {
-        "start" => plan.keep_values(&Included(value.encoded), &Unbounded),
-        "end" => plan.keep_values(&Unbounded, &Excluded(value.encoded)),
+        "start" => keep_encoded(wanted, &Included(value.encoded), &Unbounded),
+        "end" => keep_encoded(wanted, &Unbounded, &Excluded(value.encoded)),
         // With only the first parts of a tuple, `equal` and `prefix` both mean that these are equal.
-        _ if !value.has_all_parts => plan.keep_prefix(&value.encoded),
-        "prefix" => plan.keep_prefix(without_text_end(&value.encoded)),
-        _ => plan.keep_values(&Included(value.encoded.clone()), &Included(value.encoded)),
+        _ if !value.has_all_parts => keep_encoded_prefix(wanted, &value.encoded),
+        "prefix" => keep_encoded_prefix(wanted, without_text_end(&value.encoded)),
+        _ => keep_encoded(wanted, &Included(value.encoded.clone()), &Included(value.encoded)),
     }
 }
 

@@ -33,7 +33,9 @@ mod effects;
 mod encoding;
 mod erasure;
 mod export;
+mod feed;
 mod levels;
+mod log;
 mod lookup;
 
 mod dispatch;
@@ -58,7 +60,9 @@ mod server;
 mod snapshots;
 mod status;
 pub(crate) mod streams;
+mod totals;
 mod transactions;
+pub(crate) mod typed_routes;
 pub(crate) mod user_routes;
 mod waiting;
 

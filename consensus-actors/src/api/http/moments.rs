@@ -16,17 +16,23 @@ use crate::{
         calls::{pending_call::CallSink, session::Past},
         hosted::Group,
     },
-    net::access::Access,
     node::{
-        access::authorization::ask_rule,
-        operations::moments::{self, MomentId, reader::Reader},
+        access::authorization::authorize_moment,
+        operations::moments::{self, MomentId, Terms, reader::Reader},
     },
 };
 
 pub(super) const HEADER: &str = "Consensus-Moment";
 
 /// The routes that read a moment if they get its header.
-pub(super) const READING_ROUTES: [&str; 12] = [
+pub(super) const READING_ROUTES: [&str; 19] = [
+    "total",
+    "total_by_value",
+    "log",
+    "changes",
+    "changes_by_form",
+    "changed_states",
+    "export_log",
     "query_for_key",
     "export",
     "list_keys",
@@ -52,19 +58,7 @@ pub(super) async fn open(request: Request) -> Result<HttpResponse> {
             let message = format!(r#"{error}; name the families: {{"groups":["accounts"]}}"#);
             Error::new(Code::MalformedBody, message)
         })?;
-    let caller = request.caller();
-    for group in &groups {
-        let access = Access {
-            caller: caller.name.as_deref(),
-            role: caller.role,
-            group,
-            operation: "moment",
-            is_command: false,
-            key: None,
-            range: None,
-        };
-        ask_rule(&request.node, caller, &access)?;
-    }
+    authorize_moment(&request.node, request.caller(), &groups)?;
     ok(&describe(&open_for(&request, &groups).await?))
 }
 
@@ -74,13 +68,18 @@ pub(super) async fn close(request: Request) -> Result<HttpResponse> {
 }
 
 pub(super) fn describe(moment: &Reader) -> OpenedMoment {
-    OpenedMoment { id: moment.id.to_string(), time_ms: moment.time.0, messages: moment.messages }
+    OpenedMoment {
+        id: moment.id.to_string(),
+        time_ms: moment.time().0,
+        messages: moment.messages(),
+    }
 }
 
 /// Opens a moment that only the caller of a request may use.
 pub(super) async fn open_for(request: &Request, families: &[String]) -> Result<Reader> {
     let caller = request.caller().name.clone();
-    moments::open(&request.node, families, caller, deadline(&request.http)?).await
+    let terms = Terms { caller, time_limit: deadline(&request.http)?, ..Terms::default() };
+    moments::open(&request.node, families, terms).await
 }
 
 pub(super) async fn find_for(request: &Request, id: MomentId) -> Result<Reader> {
@@ -91,17 +90,26 @@ pub(super) async fn close_for(request: &Request, id: MomentId) {
     moments::close(&request.node, id, request.caller().name.clone()).await;
 }
 
-fn id_in_header(request: &Request) -> Result<Option<MomentId>> {
-    header(&request.http, HEADER, Code::InvalidArgument)?.map(|id| id.trim().parse()).transpose()
-}
-
 /// Returns the moment that a request names in its header, if it does.
 pub(super) async fn in_header(request: &Request) -> Result<Option<Reader>> {
-    match id_in_header(request)? {
+    match header(&request.http, HEADER, Code::InvalidArgument)? {
         // The box keeps the futures of all other reads small.
-        Some(id) => Box::pin(find_for(request, id)).await.map(Some),
+        Some(id) => Box::pin(find_for(request, id.trim().parse()?)).await.map(Some),
         None => Ok(None),
     }
+}
+
+/// Returns the receivers of a read without a session: those of the request's moment, if it has one.
+pub(super) async fn sinks_without_session(
+    request: &Request,
+    groups: &[Arc<Group>],
+) -> Result<Vec<Arc<dyn CallSink>>> {
+    let moment = in_header(request).await?;
+    let sink_of = |group: &Arc<Group>| match &moment {
+        Some(moment) => moment.sink_for(&*group.sink()),
+        None => group.sink(),
+    };
+    Ok(groups.iter().map(sink_of).collect())
 }
 
 /// Returns the receivers of a scan or a lookup: those of the request's moment, or of its session.
@@ -121,11 +129,9 @@ pub(super) async fn sinks_of(
 /// Refuses the header on a route that would ignore it, and so answer with newer data.
 #[inline]
 pub(super) fn check_header(route: &RouteInfo, request: &Request) -> Result {
-    if id_in_header(request)?.is_none() || READING_ROUTES.contains(&route.name) {
+    if !request.http.headers().contains_key(HEADER) || READING_ROUTES.contains(&route.name) {
         return Ok(());
     }
-    let message = format!(
-        "a moment has only the queries, scans, lookups and exports of families; leave out {HEADER}"
-    );
+    let message = format!("a moment has only the reads of families; leave out {HEADER}");
     Err(Error::new(Code::InvalidArgument, message))
 }

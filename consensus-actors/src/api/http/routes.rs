@@ -91,8 +91,8 @@ routes! {
     readyz("group"): GET "/readyz", None, Nothing => status::readyz;
     /// Returns metrics for Prometheus.
     metrics(): GET "/metrics", Some(Read), Nothing => metrics::metrics;
-    /// Returns the OpenAPI description of this API.
-    openapi(): GET "/openapi.json", Some(Read), Nothing => openapi::openapi;
+    /// Returns the OpenAPI description of this API. With `only=routes`, it has the program's routes alone.
+    openapi("only"): GET "/openapi.json", Some(Read), Nothing => openapi::openapi;
     /// Returns the status of the node and its groups. With `diagnose`, reports on all nodes.
     status("diagnose"): GET "/v1/status", Some(Read), Keys => status::status;
     /// Returns the caller's role, the actors, and each node's health, counters and replicas.
@@ -167,6 +167,9 @@ routes! {
     /// Returns a page of the states themselves. The parameters may also be a form in the body.
     export("key", "prefix", "start", "after", "end", "limit"):
         POST "/v1/groups/{group}/export", Some(Operate), Calls => export::export;
+    /// Returns a page of the items in the logs of a family. The parameters may also be a form.
+    export_log("key", "prefix", "start", "after", "end"):
+        POST "/v1/groups/{group}/export/log", Some(Operate), Calls => export::export_log;
     /// Opens a moment of the families in the body's `groups`, for reads with `Consensus-Moment`.
     open_moment(): POST "/v1/moments", Some(Read), Calls => moments::open;
     /// Ends a moment.
@@ -201,6 +204,24 @@ routes! {
     /// Counts keys by an index, with the parameters as a form in the body.
     count_keys_by_form("equal", "prefix", "start", "end", "key_prefix"):
         POST "/v1/groups/{group}/indexes/{index}/count", Some(Read), Calls => lookup::count;
+    /// Returns the number and the sum of the amounts in a total.
+    total("equal", "prefix", "start", "end", "key_prefix", "stale"):
+        GET "/v1/groups/{group}/totals/{name}", Some(Read), Calls => totals::all;
+    /// Lists the values of a total, each with its number and sum.
+    total_by_value("equal", "prefix", "start", "end", "key_prefix", "stale", "after", "limit"):
+        GET "/v1/groups/{group}/totals/{name}/values", Some(Read), Calls => totals::by_value;
+    /// Returns a page of a state's log.
+    log("start", "end", "until", "order", "after", "limit"):
+        GET "/v1/groups/{group}/keys/{key}/log", Some(Read), Calls => log::page;
+    /// Returns the next changes of a family, and runs a query on each changed state.
+    changes("after", "wait", "limit"):
+        GET "/v1/groups/{group}/changes/{name}", Some(Read), Calls => feed::page;
+    /// Returns the next changes, with the parameters as a form in the body.
+    changes_by_form("after", "wait", "limit"):
+        POST "/v1/groups/{group}/changes/{name}", Some(Read), Calls => feed::page;
+    /// Returns the next changes with the states themselves. The parameters may also be a form.
+    changed_states("after", "wait", "limit"):
+        POST "/v1/groups/{group}/changes", Some(Operate), Calls => feed::page;
     /// Streams the events of a group or a family.
     events("after"): GET "/v1/groups/{group}/events", Some(Read), Calls => streams::events(PLAIN);
     /// Streams the events of a group or a family, with the cursor as a form in the body.

@@ -27,6 +27,10 @@ const OF_CLIENTS: &[(&str, Seen)] = &[
     ("FrameworkVersion", Nothing),
     ("ScopedTransaction", Calls),
     ("RoutesNear", Keys),
+    ("OpenMoment", Calls),
+    ("ReadMoment", Calls),
+    ("CloseMoment", Nothing),
+    ("Total", Calls),
 ];
 
 const OF_MEMBERS: &[(&str, Seen)] = &[

@@ -59,7 +59,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     answer_with_page(plan.run().await?, to_json, &session)
 }
 
-fn roots_of_family(node: &Shared, name: &str) -> Result<Vec<Arc<Group>>> {
+pub(super) fn roots_of_family(node: &Shared, name: &str) -> Result<Vec<Arc<Group>>> {
     let groups = roots_with_states(node, name)?;
     if !groups[0].kind.has_keys {
         let message = format!("{name:?} has a single state, and no keys; name a family");

@@ -41,6 +41,7 @@ use super::{
     problem::ProgramRoute,
     routes::{RESERVED, ROUTES, is_reserved},
     server,
+    typed_routes::RouteDescription,
 };
 use crate::{
     base::{
@@ -58,6 +59,7 @@ use crate::{
 pub struct Routes {
     /// The routes of each path, in the order in which the paths were added.
     paths: Vec<PathRoutes>,
+    descriptions: Vec<RouteDescription>,
     data: Vec<AddData>,
     /// The innermost comes first.
     middleware: Vec<AddMiddleware>,
@@ -81,8 +83,20 @@ impl Routes {
     ///
     /// A route for GET also answers HEAD, unless its path has a route for that.
     pub fn route(&mut self, path: &str, role: impl Into<Option<Role>>, route: Route) -> &mut Self {
-        self.add(path, role.into(), route);
+        let role = role.into();
+        let describe = |method| RouteDescription::untyped(path, method, role);
+        self.descriptions.extend(methods_of(&route).into_iter().map(describe));
+        self.add(path, role, route);
         self
+    }
+
+    pub(super) fn add_described(
+        &mut self,
+        description: RouteDescription,
+        route: Route,
+    ) -> &mut RouteDescription {
+        self.add(&description.path, description.role, route);
+        self.descriptions.push_mut(description)
     }
 
     /// Adds a value for the handlers of these routes, such as `web::Data::new(client)`. They have
@@ -221,6 +235,10 @@ impl Node {
 
 fn added(node: &Shared) -> Vec<AddRoutes> {
     node.routes.all()
+}
+
+pub(super) fn described_routes(node: &Shared) -> Vec<RouteDescription> {
+    added(node).iter().flat_map(|add| Routes::of(add).descriptions).collect()
 }
 
 /// Checks that requests can reach the routes of a path. Returns its pattern.

@@ -200,8 +200,8 @@ pub enum Code {
     /// CX142: A command of an eventual group overwrote a mergeable field, which would lose the
     /// history needed for merging. Change the field through the methods that the message names.
     FieldReplaced,
-    /// CX164: The events after the cursor are no longer retained. Read the current state, and
-    /// continue from a new cursor.
+    /// CX164: The events or changes after the cursor are no longer retained. Read the current state,
+    /// and continue from a new cursor. For a feed of changes, empty your copy, and begin without one.
     CursorTooOld,
     /// CX165: The fencing token is outdated, because a newer task of the singleton has started. End
     /// the old task.

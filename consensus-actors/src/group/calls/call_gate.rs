@@ -62,7 +62,10 @@ impl PendingCall {
             }
             Ask::Query { query, .. } => {
                 !GroupCommand::is_encoded_in(query)
-                    || matches!(EffectQuery::in_request(query), Some(EffectQuery::WithCursor(_)))
+                    || matches!(
+                        EffectQuery::in_request(query),
+                        Some(EffectQuery::WithCursor(_) | EffectQuery::Log(_))
+                    )
             }
             Ask::Admin(_) => return false,
         };

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use consensus_core::{ReadLevel, client::Ask, msgpack::read_value};
+use consensus_core::{ReadLevel, client::Ask, index::TotalQuery, msgpack::read_value};
 use serde::{Deserialize, Serialize};
 
 use super::{call::Call, pending_call::CallSink};
@@ -23,20 +23,56 @@ pub(crate) const ROUTED_KEYS_MAX: usize = 1_024;
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NodeRequest {
     /// Waits for the next events or the next answer of a stream, or for a notice of progress.
-    Next { topic: Topic, after: u64, last_answer: Option<u64> },
+    Next {
+        topic: Topic,
+        after: u64,
+        last_answer: Option<u64>,
+    },
     /// Runs a transaction.
-    Transaction { calls: Vec<RemoteCall>, key: Option<Bytes>, timeout: Duration },
+    Transaction {
+        calls: Vec<RemoteCall>,
+        key: Option<Bytes>,
+        timeout: Duration,
+    },
     /// Returns the routes of a root, after asking the region that has answered `Moved`.
     Routes(Option<String>),
     /// Waits for events as `Next` does. If they are long, the answer says only that there are some.
-    NextIfShort { topic: Topic, after: u64 },
+    NextIfShort {
+        topic: Topic,
+        after: u64,
+    },
     /// Returns the version of the framework that the group uses.
     FrameworkVersion,
     /// Runs a transaction whose idempotency key has a scope.
-    ScopedTransaction { calls: Vec<RemoteCall>, key: Bytes, scope: Scope, timeout: Duration },
+    ScopedTransaction {
+        calls: Vec<RemoteCall>,
+        key: Bytes,
+        scope: Scope,
+        timeout: Duration,
+    },
     /// Does what `Routes` does, but only for the surroundings of some keys. It is for a caller that
     /// may not learn the boundaries of regions, which are keys of other callers.
-    RoutesNear { region: Option<String>, keys: Vec<String> },
+    RoutesNear {
+        region: Option<String>,
+        keys: Vec<String>,
+    },
+    /// Opens a moment, and describes it.
+    OpenMoment {
+        families: Vec<String>,
+        time_limit: Duration,
+    },
+    /// Answers a query from the pin of a group.
+    ReadMoment {
+        moment: String,
+        group: String,
+        query: Bytes,
+    },
+    CloseMoment(String),
+    /// Adds up a total of the whole family, in a moment of its own.
+    Total {
+        query: Box<TotalQuery>,
+        age_max: Duration,
+    },
 }
 
 /// The state to which the idempotency key of a transaction belongs.
@@ -70,9 +106,15 @@ impl NodeRequest {
         read_value(query.strip_prefix(&PREFIX)?).ok()
     }
 
+    pub(crate) fn to_ask(&self) -> Ask {
+        Ask::Query {
+            query: [&PREFIX[..], &compact(self)].concat().into(),
+            level: ReadLevel::Linearizable,
+        }
+    }
+
     pub(crate) fn call<R>(&self, sink: Arc<dyn CallSink>) -> Call<R> {
-        let query = [&PREFIX[..], &compact(self)].concat().into();
-        Call::new(sink, Ok(Ask::Query { query, level: ReadLevel::Linearizable }))
+        Call::new(sink, Ok(self.to_ask()))
     }
 }
 

@@ -1,11 +1,18 @@
 //! Calls that wait for their answers, and the receivers of calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 
 use consensus_core::{
     CommitToken, GroupId, Outcome, client::Ask, internal::Permit, replica::StateType,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+};
 
 use super::{
     fence::Fence,
@@ -151,6 +158,14 @@ pub(crate) trait CallSink: Send + Sync {
     }
 }
 
+impl dyn CallSink {
+    /// Returns a runtime with timers, which the thread of a caller may lack. A moment has none.
+    pub(crate) fn runtime(&self) -> Option<&Handle> {
+        let hosted = self.group().map(|group| &group.scan_gate);
+        Some(&hosted.or_else(|| self.remote()?.scan_gate.as_ref())?.runtime)
+    }
+}
+
 /// The group that a remote client calls.
 #[derive(Default)]
 pub(crate) struct RemoteGroup {
@@ -216,5 +231,9 @@ pub(crate) struct HostedGroupInfo {
     /// Admits the scans and lookups of a family, if this is its first group.
     pub(crate) scan_gate: Arc<TaskGate>,
     /// The node's services for transactions, whose type only `transactions` knows.
-    pub(crate) services: Arc<dyn std::any::Any + Send + Sync>,
+    pub(crate) services: Arc<dyn Any + Send + Sync>,
+    pub(crate) node: HostingNode,
 }
+
+/// The node that hosts a group, whose type only `node` knows. It is set once the node is assembled.
+pub(crate) type HostingNode = Arc<OnceLock<Weak<dyn Any + Send + Sync>>>;

@@ -429,6 +429,10 @@ impl CallSink for Router {
         self.root.group()
     }
 
+    fn name(&self) -> &str {
+        self.root.name()
+    }
+
     fn remote(&self) -> Option<&RemoteGroup> {
         self.root.remote()
     }

@@ -37,7 +37,7 @@ pub(crate) struct TaskGate {
     state: Mutex<State>,
     created: Instant,
     /// Runs the ticks, because the thread of a caller may have no timers.
-    runtime: Handle,
+    pub(super) runtime: Handle,
     /// A remote client has none.
     reports: Option<Reports>,
 }

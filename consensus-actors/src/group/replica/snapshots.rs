@@ -389,8 +389,10 @@ impl ReplicaHost {
         let Index(index) = self.replica().applied();
         let kind = self.context.kind;
         let me = self.me();
-        let effects = self.replica().effects().digest();
+        let effects = self.replica().digest_of_effects();
+        let totals = self.replica().totals();
         let report = move |state: &dyn AnyState| {
+            totals.check(state);
             me.input(Input::DigestComputed(kind.report_of(state, index, effects).map(Box::new)));
         };
         if let Some(standby) = &mut self.snapshots.standby {

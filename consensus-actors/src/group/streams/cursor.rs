@@ -75,8 +75,15 @@ impl Cursor {
         Self { first: first.0 as u32, origin, places }
     }
 
+    /// Returns the revision, if this is the cursor of a query to a key of this group.
+    pub(crate) fn revision_for(&self, group: &Arc<dyn CallSink>, key: &str) -> Option<u64> {
+        let Places::Long(roots) = &self.places else { return None };
+        let fits = self.fits(std::slice::from_ref(group), Some(key.as_bytes()));
+        roots.first()?.only().copied().filter(|_| fits)
+    }
+
     /// Returns whether the cursor is known to come from another cluster than `origin`.
-    pub(super) fn has_other_origin(&self, origin: u32) -> bool {
+    pub(crate) fn has_other_origin(&self, origin: u32) -> bool {
         self.origin != 0 && self.origin != origin
     }
 

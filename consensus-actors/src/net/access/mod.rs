@@ -5,7 +5,10 @@ pub(crate) mod list;
 use std::{borrow::Cow, fmt};
 
 use clap::ValueEnum;
-use consensus_core::{index::Lookup, scan::KeyRange};
+use consensus_core::{
+    index::{Lookup, TotalQuery},
+    scan::KeyRange,
+};
 use serde::Deserialize;
 
 use crate::base::error::{Code, Error, Result};
@@ -42,8 +45,8 @@ pub struct Access<'a> {
     pub role: Role,
     /// The group or family.
     pub group: &'a str,
-    /// The name of the command or query, or else `scan`, `events`, `delete` or `moment`. A lookup is a
-    /// `scan`. For sagas it is `list`, `show` or an order, and for the group `decisions` it is
+    /// The name of the command or query, or else `scan`, `events`, `delete`, `moment`, `total` or `log`.
+    /// A lookup is a `scan`. So is a feed, which is also `log` if the states have one. For sagas it is `list`, `show` or an order, and for the group `decisions` it is
     /// `decide` or `decided`.
     pub operation: &'a str,
     /// Whether the operation is a command.
@@ -96,19 +99,31 @@ pub(crate) struct Intent<'a> {
     pub(crate) is_command: bool,
     /// Whether it is the framework's `export`. A state may have an operation of that name too.
     pub(crate) is_export: bool,
+    /// Whether it reads a feed, and so also the logs that the states may have.
+    pub(crate) is_feed: bool,
     pub(crate) reach: Reach<'a>,
-    /// The index by which a lookup finds its keys.
+    /// The index by which a lookup finds its keys, or the total that is read.
     pub(crate) index: Option<String>,
 }
 
 impl<'a> Intent<'a> {
     pub(crate) fn new(operation: &'a str, is_command: bool, reach: Reach<'a>) -> Self {
-        Self { operation, is_command, is_export: false, reach, index: None }
+        Self { operation, is_command, is_export: false, is_feed: false, reach, index: None }
     }
 
     /// Returns the intent to list the keys of a lookup.
     pub(crate) fn lookup(lookup: &Lookup) -> Self {
         Self { index: Some(lookup.index.clone()), ..Self::query("scan", Reach::of_lookup(lookup)) }
+    }
+
+    pub(crate) fn total(query: &TotalQuery) -> Self {
+        let reach = Reach::of_prefix(query.key_prefix.clone());
+        Self { index: Some(query.name.clone()), ..Self::query("total", reach) }
+    }
+
+    /// Returns the intent to read the changes of the keys with a prefix.
+    pub(crate) fn feed(prefix: String) -> Self {
+        Self { is_feed: true, ..Self::query("scan", Reach::of_prefix(prefix)) }
     }
 
     pub(crate) fn export(reach: Reach<'a>) -> Self {
@@ -144,7 +159,11 @@ impl<'a> Reach<'a> {
 
     /// The bounds of a lookup are values of its index, so only its prefix limits the keys.
     pub(crate) fn of_lookup(lookup: &Lookup) -> Self {
-        Self::Range { prefix: lookup.key_prefix.clone(), start: String::new(), end: None }
+        Self::of_prefix(lookup.key_prefix.clone())
+    }
+
+    fn of_prefix(prefix: String) -> Self {
+        Self::Range { prefix, start: String::new(), end: None }
     }
 
     pub(crate) fn of_scan(range: &KeyRange) -> Self {

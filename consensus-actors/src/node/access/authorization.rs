@@ -96,6 +96,9 @@ pub(crate) fn authorize(
             .iter()
             .try_for_each(|(view, intent)| authorize(node, principal, view, intent));
     }
+    if intent.is_feed && group.kind.state.effects.has_log {
+        authorize(node, principal, group, &Intent::query("log", intent.reach.clone()))?;
+    }
     let Intent { operation, is_command, is_export, .. } = *intent;
     principal.require(match is_command {
         // These commands can give up a saga.
@@ -129,6 +132,26 @@ pub(crate) fn authorize(
     let partition = access.key.filter(|key| group.table().is_some() && !key.contains('/'));
     let partition = partition.map(|name| [name, "/"].concat());
     ask_rule(node, principal, &Access { key: partition.as_deref().or(access.key), ..access })
+}
+
+/// Checks that a caller may open a moment of these families. Each read is checked on its own.
+pub(crate) fn authorize_moment(
+    node: &Shared,
+    principal: &Principal,
+    families: &[String],
+) -> Result {
+    families.iter().try_for_each(|group| {
+        let access = Access {
+            caller: principal.name.as_deref(),
+            role: principal.role,
+            group,
+            operation: "moment",
+            is_command: false,
+            key: None,
+            range: None,
+        };
+        ask_rule(node, principal, &access)
+    })
 }
 
 /// Checks a request against the application's rule alone.

@@ -117,6 +117,9 @@ fn query_intents(
         Some(EffectQuery::Lookup(lookup)) => {
             listing(lookup.query.as_deref(), Intent::lookup(&lookup))
         }
+        Some(EffectQuery::Total(total)) => Some(vec![Intent::total(&total)]),
+        Some(EffectQuery::Log(log)) => Some(vec![Intent::query("log", Reach::Key(log.key.into()))]),
+        Some(EffectQuery::Changes(feed)) => listing(Some(&feed.query), Intent::feed(feed.prefix)),
         Some(EffectQuery::Events { key, .. }) => {
             Some(vec![Intent::query("events", Reach::of_key(key))])
         }

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The operations that the framework gives every family.
-const BUILT_IN: [&str; 4] = ["scan", "events", "delete", "export"];
+const BUILT_IN: [&str; 6] = ["scan", "events", "delete", "export", "total", "log"];
 
 /// Returns the views of the tables that a request with stored keys reaches, each with the request as
 /// that table's users would make it. `None` if it names a table or an operation that does not exist.

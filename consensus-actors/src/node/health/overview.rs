@@ -72,7 +72,7 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
             workflow: kind.is_workflow(),
             events: kind.event_type.is_some() && !kind.is_program_only,
             effects: !kind.state.effects.commands.is_empty(),
-            indexed: kind.offered_indexes().next().is_some(),
+            indexed: kind.offered_indexes().any(|index| !index.definition.is_total),
             ..ActorRow::default()
         });
         row.groups += 1;

@@ -25,6 +25,7 @@ use crate::{
         table::{CLOCK_ERROR_MAX, IDEMPOTENCY_KEY_LIFETIME, PLACEMENT, PROTOCOL},
     },
     group::{
+        calls::pending_call::HostingNode,
         containment::{ProgressFile, Watchdog},
         eventual::inbox::Inbox,
         hosted::{HostedType, Log},
@@ -56,6 +57,7 @@ pub(crate) struct NodeActor {
     pub(in crate::node) data: Option<DiskPath>,
     pub(in crate::node) surroundings: Surroundings,
     pub(in crate::node) write_pause: Arc<WritePause>,
+    pub(in crate::node) node: HostingNode,
     pub(in crate::node) spool: Arc<Spool>,
     pub(in crate::node) metrics: Metrics,
     pub(in crate::node) recovered: Recovered,

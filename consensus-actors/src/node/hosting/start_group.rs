@@ -409,6 +409,7 @@ impl NodeActor {
             deadline,
             scan_gate,
             services: Arc::clone(&self.transactions) as _,
+            node: Arc::clone(&self.node),
         };
         Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))
     }

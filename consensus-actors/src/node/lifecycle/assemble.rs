@@ -168,6 +168,7 @@ pub(crate) fn assemble(
         commit_roles: Vec::new(),
         seed: deps.seed.clone(),
         write_pause,
+        node: Arc::default(),
         spool: Arc::default(),
         metrics: metrics.clone(),
         data: deps.data,
@@ -181,6 +182,7 @@ pub(crate) fn assemble(
     }
     let first_number = platform.random()? >> 1;
     let backup_peers = serve_peer_requests(&actor, &acceptors, first_number);
+    let node_of_groups = Arc::clone(&actor.node);
     let shared = Arc::new(Shared {
         id,
         cluster,
@@ -208,6 +210,7 @@ pub(crate) fn assemble(
         routes: RouteRegistry::default(),
         transactions,
         acceptors,
+        write_pause: Arc::clone(&actor.write_pause),
         quorums: Arc::clone(&actor.quorums),
         regions: deps.regions,
         directory: deps.directory,
@@ -221,6 +224,7 @@ pub(crate) fn assemble(
         stop_switch: StopSwitch::default(),
         is_saving: Arc::default(),
     });
+    node_of_groups.get_or_init(|| Arc::downgrade(&shared) as _);
     dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
     readiness::show_to_peers(&shared);
     let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;

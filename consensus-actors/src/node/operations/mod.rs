@@ -12,6 +12,9 @@ pub(crate) mod backup;
 // Lets readers see several families as they were at one instant.
 pub(crate) mod moments;
 
+// Adds up the states of a family at one moment.
+pub(crate) mod totals;
+
 // Compares the replicas of a group, and repairs those that differ.
 pub(crate) mod repair;
 

@@ -39,7 +39,7 @@ pub(super) async fn run(node: Arc<Shared>, regions: Arc<Regions>) {
     loop {
         regions.pause(&mut changes, IDLE_PAUSE).await;
         // Nothing is planned while a backup looks for a consistent cut of all groups.
-        node.backups.peers.pause.wait_for_end().await;
+        node.write_pause.wait_for_end().await;
         // The default depends on the families, which the program hosts one by one.
         let split_bytes = regions.split_bytes(&settings);
         if split_bytes != limits.split_bytes {

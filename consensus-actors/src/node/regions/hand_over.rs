@@ -113,7 +113,7 @@ async fn run(
         // While no keys are frozen, a pause blocks no caller, so commands and cuts go first.
         if process.may_pause() {
             sleep(PAGE_PAUSE).await;
-            node.backups.peers.pause.wait_for_end_in(&region.group.name).await;
+            node.write_pause.wait_for_end_in(&region.group.name).await;
         }
         // The process needs the region's state, so it moves to the replica's actor and back.
         let stepped = region.group.log.replica().ask(move |host| {

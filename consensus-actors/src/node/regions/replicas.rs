@@ -308,7 +308,7 @@ fn take_step(
 
     let region = Arc::clone(region);
     let regions = Arc::clone(regions);
-    let backup_pause = Arc::clone(&node.backups.peers.pause);
+    let backup_pause = Arc::clone(&node.write_pause);
     runtime::spawn(async move {
         // No step begins while a backup looks for a consistent cut of all groups.
         backup_pause.wait_for_end().await;

@@ -1,11 +1,11 @@
-//! Runs streams and transactions for remote clients.
+//! Runs streams, transactions, moments and totals for remote clients.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
     Outcome, ReadLevel,
-    client::{Ask, Attempt, Response},
+    client::{Ask, Attempt, Request, Response},
     replica::REPLY_BYTES_MAX,
     spans::{Layout, Routes},
 };
@@ -16,6 +16,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime,
     },
+    config::sharding::family_or_own_name,
     group::{
         calls::{
             encoding::idempotency_key,
@@ -33,6 +34,10 @@ use crate::{
     node::{
         Shared,
         access::{authorization, request_roles},
+        operations::{
+            moments::{self, Terms},
+            totals::plan::add_up_in_own_moment,
+        },
     },
     transactions::{Home, PlannedCall, key::CallersKey, run},
 };
@@ -112,7 +117,7 @@ fn part_to_read(
 }
 
 async fn answer(
-    node: &Shared,
+    node: &Arc<Shared>,
     caller: &Principal,
     group: &Group,
     request: NodeRequest,
@@ -142,7 +147,48 @@ async fn answer(
         NodeRequest::ScopedTransaction { calls, key, scope, timeout } => {
             run_transaction(node, caller, group, calls, Some(key), Some(scope), timeout).await
         }
+        NodeRequest::OpenMoment { families, time_limit } => {
+            open_moment(node, caller, &families, time_limit).await
+        }
+        NodeRequest::ReadMoment { moment, group, query } => {
+            let family = node.catalog.first_group(family_or_own_name(&group))?;
+            let request = Request::Query { query: query.clone(), level: ReadLevel::Linearizable };
+            authorization::authorize_request(node, caller, &family, &request)?;
+            moments::remote::read(node, moment.parse()?, caller.name.clone(), &group, query).await
+        }
+        NodeRequest::CloseMoment(moment) => {
+            moments::close(node, moment.parse()?, caller.name.clone()).await;
+            Ok(compact(&()))
+        }
+        NodeRequest::Total { query, age_max } => {
+            authorize(node, caller, group, &Intent::total(&query))?;
+            let family = family_or_own_name(&group.name);
+            Ok(compact(&add_up_in_own_moment(node, family, &query, age_max, None).await?))
+        }
     }
+}
+
+async fn open_moment(
+    node: &Arc<Shared>,
+    caller: &Principal,
+    families: &[String],
+    time_limit: Duration,
+) -> Result<Bytes> {
+    authorization::authorize_moment(node, caller, families)?;
+    let terms =
+        Terms { caller: caller.name.clone(), time_limit: Some(time_limit), ..Terms::default() };
+    let moment = moments::open(node, families, terms).await?;
+    // The client routes its reads itself.
+    let checked = moment.routes().try_for_each(|(root, routes)| {
+        RouteView { node, caller, group: &*node.catalog.group(root)? }.check_all(routes)
+    });
+    if let Err(error) = checked {
+        moments::close(node, moment.id, caller.name.clone()).await;
+        let message =
+            "the boundaries of regions are keys of other callers; read this moment over HTTP";
+        return Err(Error::new(error.code(), message));
+    }
+    Ok(moment.for_remote_client())
 }
 
 /// Returns the routes of a root, after asking the region that has answered `Moved`.

@@ -7,7 +7,7 @@ use consensus_core::{
     scan::KeyRange,
 };
 
-use super::plan::LookupPlan;
+use super::{conditions::keep_encoded, plan::LookupPlan};
 use crate::{
     base::error::{Code, Error, Result},
     group::calls::pending_call::CallSink,
@@ -37,12 +37,12 @@ pub(in crate::replicated) fn by_key(
         Some((place, false)) => Bound::Excluded(place),
         None => Bound::Unbounded,
     };
-    plan.keep_values(&lower, &upper)?;
+    keep_encoded(&mut plan.request.wanted, &lower, &upper)?;
     for cursor in cursors {
         let after = Bound::Excluded(place_of_key(cursor));
         match order {
-            Order::Ascending => plan.keep_values(&after, &Bound::Unbounded)?,
-            Order::Descending => plan.keep_values(&Bound::Unbounded, &after)?,
+            Order::Ascending => keep_encoded(&mut plan.request.wanted, &after, &Bound::Unbounded)?,
+            Order::Descending => keep_encoded(&mut plan.request.wanted, &Bound::Unbounded, &after)?,
         }
     }
     Ok(plan)

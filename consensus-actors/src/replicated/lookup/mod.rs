@@ -3,6 +3,7 @@
 //! This file has the typed interface. `plan.rs` asks the groups, and `consensus_core::index` has the
 //! indexes themselves.
 
+pub(crate) mod conditions;
 pub(super) mod key_order;
 pub(crate) mod plan;
 
@@ -11,17 +12,20 @@ use std::{
     ops::{Bound, Deref, RangeBounds},
 };
 
-use consensus_core::index::{Definition, Order, Unordered, encode, without_text_end};
+use consensus_core::index::{Definition, Order};
 use serde::{Serialize, de::DeserializeOwned};
 
-use self::plan::LookupPlan;
+use self::{
+    conditions::{keep_beginning, keep_between},
+    plan::LookupPlan,
+};
 use super::{
     KeyedState,
     family::Family,
     scan::{Page, encode_query_of_each},
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::Result,
     group::calls::call::{Call, Reads},
 };
 
@@ -61,10 +65,7 @@ impl<S: KeyedState, V> Lookup<S, V> {
     /// `.prefix(("books",))` finds all values whose first part is exactly `"books"`. If you pass all
     /// parts and the last one is a text, that text may go on.
     pub fn prefix<P: PrefixOf<V>>(self, prefix: P) -> Self {
-        self.try_change(|plan| {
-            let encoded = encode(&prefix).map_err(invalid_value)?;
-            plan.keep_prefix(if P::HAS_ALL_PARTS { without_text_end(&encoded) } else { &encoded })
-        })
+        self.try_change(|plan| keep_beginning(&mut plan.request.wanted, &prefix))
     }
 
     /// Finds only states whose keys begin with this text.
@@ -98,8 +99,8 @@ impl<S: KeyedState, V> Lookup<S, V> {
     /// Returns a page of keys.
     ///
     /// # Errors
-    /// Those of a query. [`Code::NotYet`] if a node lacks this version of the index, and
-    /// [`Code::Panicked`] if the index method fails for a state.
+    /// Those of a query. [`Code::NotYet`](crate::Code::NotYet) if a node lacks this version of the index, and
+    /// [`Code::Panicked`](crate::Code::Panicked) if the index method fails for a state.
     pub async fn keys(self) -> Result<Page<String>> {
         Ok(self.plan?.page().await?.into_keys())
     }
@@ -126,7 +127,7 @@ impl<S: KeyedState, V> Lookup<S, V> {
     }
 
     fn between<B: Serialize>(self, lower: Bound<&B>, upper: Bound<&B>) -> Self {
-        self.try_change(|plan| plan.keep_values(&encode_bound(lower)?, &encode_bound(upper)?))
+        self.try_change(|plan| keep_between(&mut plan.request.wanted, lower, upper))
     }
 
     fn change(mut self, change: impl FnOnce(&mut LookupPlan)) -> Self {
@@ -144,19 +145,6 @@ impl<S: KeyedState, V> Lookup<S, V> {
         }
         self
     }
-}
-
-fn encode_bound(bound: Bound<&impl Serialize>) -> Result<Bound<String>> {
-    Ok(match bound {
-        Bound::Included(value) => Bound::Included(encode(value).map_err(invalid_value)?),
-        Bound::Excluded(value) => Bound::Excluded(encode(value).map_err(invalid_value)?),
-        Bound::Unbounded => Bound::Unbounded,
-    })
-}
-
-fn invalid_value(reason: Unordered) -> Error {
-    let message = format!("{reason}; index numbers, texts, times, enums, or tuples of these");
-    Error::new(Code::InvalidArgument, message)
 }
 
 /// A type that can stand for a value `V` of an index: `V`, `&V`, or `&str` for a `String`.
@@ -205,7 +193,7 @@ prefixes_of_tuples! {
     [P: A, Q: B, R: C, S: D] [];
 }
 
-/// A state with at least one `#[index]`. Its [`Family`] has a method `by_<name>` for each index.
+/// A state with at least one `#[index]` or `#[total]`. Its [`Family`] has a method for each.
 pub trait Indexed: KeyedState {
     /// The generated trait with these methods, as a trait object.
     type Indexes: ?Sized;

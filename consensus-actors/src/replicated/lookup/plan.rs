@@ -6,13 +6,13 @@
 //!
 //! A *part* is a span of keys, together with the group or region that owns it.
 
-use std::{ops::Bound, pin::Pin, sync::Arc, time::Duration};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use consensus_core::{
     Outcome,
     effects::EffectQuery,
-    index::{Definition, EntryPage, Lookup, LookupAnswer, Refusal, VALUE_BYTES_MAX, key_of_entry},
+    index::{Definition, EntryPage, Lookup, LookupAnswer, Refusal, key_of_entry},
     internal::{stored_key, users_key},
     scan::PAGE_KEYS_MAX,
     spans::{Layout, Span},
@@ -56,26 +56,6 @@ impl LookupPlan {
         let request =
             Lookup { index: index.name.to_owned(), version: index.version, ..Lookup::default() };
         Self { roots, request, limit: PAGE_KEYS_MAX, cursor: None, deadline: None }
-    }
-
-    /// Narrows the lookup to the encoded values between two bounds.
-    pub(crate) fn keep_values(&mut self, lower: &Bound<String>, upper: &Bound<String>) -> Result {
-        let lower = lower.as_ref().map(String::as_str);
-        let upper = upper.as_ref().map(String::as_str);
-        for bound in [lower, upper] {
-            if let Bound::Included(value) | Bound::Excluded(value) = bound {
-                check_length(value)?;
-            }
-        }
-        self.request.wanted.keep_values(lower, upper);
-        Ok(())
-    }
-
-    /// Narrows the lookup to the encoded values that begin with `prefix`.
-    pub(crate) fn keep_prefix(&mut self, prefix: &str) -> Result {
-        check_length(prefix)?;
-        self.request.wanted.keep_prefix(prefix);
-        Ok(())
     }
 
     /// Reads one page of keys with their encoded answers. Only the last page can be empty.
@@ -267,22 +247,14 @@ async fn ask(
             }
         }
     };
+    Err((part, error_of_refusal("index", &request.index, &refusal)))
+}
+
+/// Explains why a replica cannot answer. `kind` is `index` or `total`.
+pub(crate) fn error_of_refusal(kind: &str, name: &str, refusal: &Refusal) -> Error {
     let code = match refusal {
         Refusal::OtherRelease | Refusal::Building => Code::NotYet,
         Refusal::Failed { .. } | Refusal::Unstable(_) => Code::Panicked,
     };
-    let message = format!("the index `{}` {refusal}", request.index);
-    Err((part, Error::new(code, message).having(Outcome::NotApplied)))
-}
-
-/// Refuses a value that an index cannot compare exactly, since it keeps only the beginning.
-fn check_length(encoded: &str) -> Result {
-    if encoded.len() < VALUE_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!(
-        "a value in a lookup must be shorter than {VALUE_BYTES_MAX} bytes when it is encoded; look \
-         for a prefix of it, or index its hash"
-    );
-    Err(Error::new(Code::TooLarge, message))
+    Error::new(code, format!("the {kind} `{name}` {refusal}")).having(Outcome::NotApplied)
 }

@@ -94,6 +94,10 @@ impl State {
                     EffectCommand::Fire { .. }
                     | EffectCommand::Claim(_)
                     | EffectCommand::Resume => is_replica,
+                    EffectCommand::Tidy { .. }
+                    | EffectCommand::EraseLogs { history_age: None, .. } => {
+                        is_replica && self.pace.is_some()
+                    }
                     // One faulty replica could forge a message, or suppress a timer.
                     EffectCommand::Deliver { .. }
                     | EffectCommand::Acknowledge(_)
@@ -102,6 +106,7 @@ impl State {
                     | EffectCommand::Complete { .. }
                     | EffectCommand::Brake { .. }
                     | EffectCommand::DropOutbox
+                    | EffectCommand::EraseLogs { history_age: Some(_), .. }
                     | EffectCommand::CancelTimer { .. }
                     | EffectCommand::RetryLetter(_)
                     | EffectCommand::DropLetter(_) => false,

@@ -49,7 +49,7 @@ impl EffectModel {
                 Kind::Timer => self.schedule(item),
                 Kind::Event | Kind::Deletion => self.events.push(item),
                 Kind::Message | Kind::SinkMessage => self.messages.push(item.with_hops(hops)),
-                Kind::Cancel | Kind::DeadLetter => {}
+                Kind::Cancel | Kind::DeadLetter | Kind::Append | Kind::Trim => {}
             }
         }
     }

@@ -443,7 +443,7 @@ impl<P: LogProtocol> World<'_, P> {
         let schema = host.edition as u64;
         let digest = workload.digest(replica.machine());
         let digest = if host.is_checked() { digest } else { None };
-        let digest = digest.map(|digest| digest.with_effects(replica.effects().digest()));
+        let digest = digest.map(|digest| digest.with_effects(replica.digest_of_effects()));
         let report = digest.map(|digest| Box::new(Report { index, schema, digest }));
         self.step_server(node, Input::DigestComputed(report), None)
     }

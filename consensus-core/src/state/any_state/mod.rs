@@ -224,7 +224,7 @@ pub trait AnyState: Any + Send {
     /// discarded.
     fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str>;
     /// Ends a command, after [`keep_fields`](Self::keep_fields): removes its state if it has deleted
-    /// that, or has left a new key in the default state.
+    /// that, or has left a new key in the default state and without a log.
     fn end_command(&mut self, cx: &mut Cx);
 
     /// Returns the keys of a family in memory from `first` on.
@@ -423,7 +423,7 @@ impl<S: StateMachine> AnyState for S {
         let is_new_key = std::mem::take(&mut cx.collected.is_new_key);
         if cx.collected.take_deletion(cx.time()) {
             self.delete_state(&cx.collected.key);
-        } else if is_new_key && cx.collected.counter.is_some() {
+        } else if is_new_key && cx.collected.counter.is_some() && !cx.collected.has_appended() {
             // A state that cannot be encoded stays.
             catch_unwind(AssertUnwindSafe(|| self.drop_default_state())).ok();
         }

@@ -4,7 +4,7 @@ use std::{fmt, marker::PhantomData, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Emits, Item, Kind, sinks::SinkLimits};
+use super::{Appends, Emits, Item, Kind, sinks::SinkLimits};
 use crate::{
     base::{
         msgpack::{read_value, write_command},
@@ -22,7 +22,7 @@ use crate::{
 #[track_caller]
 pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
-    write_command(&mut bytes, value).expect("a timer, event or message must be encodable");
+    write_command(&mut bytes, value).expect("a timer, event, message or item must be encodable");
     bytes
 }
 
@@ -31,8 +31,8 @@ pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
 /// # Panics
 /// * `schedule`, `schedule_every`, `cancel` and `send` panic if the name of the timer or of the
 ///   recipient is longer than 256 bytes.
-/// * `schedule`, `schedule_every`, `emit` and `send` panic if the encoded value is longer than 1 MiB,
-///   or if the value cannot be encoded.
+/// * `schedule`, `schedule_every`, `emit`, `append` and `send` panic if the encoded value is longer than
+///   1 MiB, or if the value cannot be encoded.
 /// * [`Target::at`] panics if the key is longer than 16 KiB.
 ///
 /// No other method of a `Cx` panics.
@@ -90,6 +90,23 @@ impl<S: StateMachine> Cx<S> {
         self.collected.add(Kind::Event, self.time(), "", &encode(&event.into()), None);
     }
 
+    /// Appends an item to this state's log. It stays there until a trim, or until the state is deleted.
+    #[track_caller]
+    pub fn append(&mut self, item: impl Into<S::Item>)
+    where
+        S: Appends,
+    {
+        self.collected.add(Kind::Append, self.time(), "", &encode(&item.into()), None);
+    }
+
+    /// Drops the items of this state's log that were appended before a time.
+    pub fn trim_log(&mut self, before: WallTime)
+    where
+        S: Appends,
+    {
+        self.collected.add(Kind::Trim, self.time(), "", &encode(&before), None);
+    }
+
     /// Sends a command to a [`Target`] exactly once, or a value to a [`Sink`] at least once. Messages
     /// from one state to one recipient keep their order. It needs `#[replica(outbox)]`.
     #[track_caller]
@@ -105,7 +122,7 @@ impl<S: StateMachine> Cx<S> {
         self.collected.add(kind, self.time(), name, &value, None);
     }
 
-    /// Deletes this state and its timers when the command ends. Its messages are still delivered. A
+    /// Deletes this state, its timers and its log when the command ends. Its messages are still delivered. A
     /// later command finds the default state.
     pub fn delete(&mut self) {
         const {
@@ -138,6 +155,15 @@ impl<S: StateMachine> Cx<S> {
     {
         let events = self.collected.items.iter().filter(|effect| effect.kind() == Kind::Event);
         events.filter_map(|event| read_value(event.value()).ok()).collect()
+    }
+
+    /// Returns the items that the commands have appended.
+    pub fn appended(&self) -> Vec<S::Item>
+    where
+        S: Appends,
+    {
+        let items = self.collected.items.iter().filter(|effect| effect.kind() == Kind::Append);
+        items.filter_map(|item| read_value(item.value()).ok()).collect()
     }
 
     /// Returns how often the commands have sent this message to this recipient.

@@ -32,7 +32,9 @@ pub use tables::Tables;
 pub(crate) use timer_rows::TimerHead;
 pub(crate) use timers::Timers;
 
-pub use super::items::{Emits, Item, ItemList, Kind, Limit, NAME_BYTES_MAX, Options, PAGE_LIMIT};
+pub use super::items::{
+    Appends, Emits, Item, ItemList, Kind, Limit, NAME_BYTES_MAX, Options, PAGE_LIMIT,
+};
 
 /// How many timers one entry fires, and how many messages it delivers. Callers wait for so long.
 pub const ENTRY_LIMIT: Limit = Limit { items: 256, bytes: 1 << 20 };

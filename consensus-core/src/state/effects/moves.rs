@@ -324,7 +324,9 @@ impl Tables {
                 | Kind::SinkMessage
                 | Kind::DeadLetter
                 | Kind::Timer
-                | Kind::Cancel => {}
+                | Kind::Cancel
+                | Kind::Append
+                | Kind::Trim => {}
             }
         }
         self.events = merged(&self.events, events);

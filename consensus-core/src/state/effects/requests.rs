@@ -1,6 +1,6 @@
 //! The framework's commands and queries about effects.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,8 @@ use crate::{
     base::codec::{from_compact, to_compact},
     contract::process::GroupId,
     state::{
-        index::Lookup,
+        index::{Lookup, TotalQuery},
+        logs::{FeedQuery, LogQuery},
         request::{MARK, split_key},
         scan::KeyRange,
         spans::Span,
@@ -98,6 +99,18 @@ pub enum EffectCommand {
     /// Removes all messages from the outbox, and brakes all keys. That also catches the messages
     /// of a storm that are in flight.
     DropOutbox,
+    /// Does a portion of the upkeep of logs and of the feed. The reply is 0 if it has to wait.
+    Tidy {
+        /// The prefixes of the keys whose changes the group records from now on.
+        feeds: Vec<String>,
+    },
+    /// Erases a portion of the trimmed and deleted items. The reply is the next `from`, if any.
+    EraseLogs {
+        /// Deletions of this age are erased from the feed too.
+        history_age: Option<Duration>,
+        /// Empty at first.
+        from: Bytes,
+    },
 }
 
 impl EffectCommand {
@@ -196,6 +209,12 @@ pub enum EffectQuery {
     Export,
     /// Answers with the number of quarantined calls, and the keys and names of the first ones.
     Quarantined,
+    /// Answers with a `Result` of a [`TotalPage`](crate::index::TotalPage). Only a pin does.
+    Total(Box<TotalQuery>),
+    /// Answers with a [`LogPage`](crate::logs::LogPage).
+    Log(Box<LogQuery>),
+    /// Answers with a [`FeedAnswer`](crate::logs::FeedAnswer).
+    Changes(Box<FeedQuery>),
 }
 
 impl EffectQuery {
@@ -204,6 +223,11 @@ impl EffectQuery {
     /// Returns whether it is a scan or a lookup.
     pub fn lists_keys(&self) -> bool {
         matches!(self, Self::Scan(_) | Self::ScanDown(_) | Self::Lookup(_))
+    }
+
+    /// Returns whether it reads states or their logs, and can be limited to a span.
+    pub fn reads_span(&self) -> bool {
+        self.lists_keys() || matches!(self, Self::Total(_) | Self::Changes(_))
     }
 
     /// Returns whether an encoded query is [`Self::Export`].

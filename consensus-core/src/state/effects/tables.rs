@@ -1,7 +1,7 @@
 //! The stored effects of a group. They depend only on the log.
 //!
 //! In a snapshot they are a length u64, and then blocks with a length u32 each: the [`Head`], and
-//! one block for each item.
+//! one block for each item. The [logs](Logs::write) of the states follow within that length.
 
 use std::{
     borrow::Cow,
@@ -25,7 +25,8 @@ use crate::{
     },
     contract::process::GroupId,
     state::{
-        items::{Collected, EXAMINED_MAX},
+        items::{BLOCK_HEADER, Collected, EXAMINED_MAX, read_block, write_block},
+        logs::Logs,
         restore_error::RestoreError,
         spans::{Layout, Span},
     },
@@ -201,6 +202,7 @@ impl Tables {
     pub(crate) fn store(
         &mut self,
         collected: Collected,
+        logs: &mut Logs,
         retained: Option<Limit>,
         has_events: &dyn Fn(&str) -> bool,
     ) {
@@ -218,12 +220,15 @@ impl Tables {
                 Kind::Event => self.add_event(item, retained),
                 Kind::Deletion => {
                     self.timers.cancel_all_of(item.key());
+                    logs.delete(&item);
                     // In a keyspace, the list may be only for other tables. A notice there would
                     // let the key outlast an erasure.
                     if has_events(&item.key_text()) {
                         self.add_event(item, retained);
                     }
                 }
+                Kind::Append => logs.append(&item),
+                Kind::Trim => logs.trim(&item),
                 Kind::Message | Kind::SinkMessage => self.outbox.push(item.with_hops(hops)),
                 Kind::DeadLetter
                     if item.period().is_some() && !self.dead_letters.has_room_for(&item) =>
@@ -410,27 +415,28 @@ impl Tables {
     /// Writes the tables into a snapshot, in the form that this module's description gives.
     /// `prepared` has the group's counter of effects at the time when each open transaction was
     /// prepared. It is only saved here, and `read` returns it for the table of transactions.
-    pub(crate) fn write(&self, prepared: &[Option<u64>], out: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write(
+        &self,
+        prepared: &[Option<u64>],
+        logs: &Logs,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
         let head = to_compact(&Head {
             numbers: Cow::Borrowed(&self.numbers),
             prepared: Cow::Borrowed(prepared),
             brake: Cow::Borrowed(&self.brake),
         });
         // The state follows in the snapshot, so a reader needs to know where the tables end.
-        let section_bytes = size_of::<u32>() + head.len() + self.encoded_bytes();
+        let section_bytes = BLOCK_HEADER + head.len() + self.encoded_bytes() + logs.encoded_bytes();
         out.write_all(&(section_bytes as u64).to_le_bytes())?;
-        let mut write_block = |block: &[u8]| {
-            out.write_all(&(block.len() as u32).to_le_bytes())?;
-            out.write_all(block)
-        };
-        write_block(&head)?;
+        write_block(out, &head)?;
         for timer in self.timers.by_name(&[]) {
-            write_block(timer.encoded())?;
+            write_block(out, timer.encoded())?;
         }
         for item in self.lists().flat_map(ItemList::iter) {
-            write_block(item.encoded())?;
+            write_block(out, item.encoded())?;
         }
-        Ok(())
+        logs.write(out)
     }
 
     /// Returns the part of a snapshot that has the tables.
@@ -448,6 +454,7 @@ impl Tables {
     pub(crate) fn read(
         &mut self,
         input: &mut dyn Read,
+        logs: &mut Logs,
         keeps_items: bool,
     ) -> Result<Vec<Option<u64>>, RestoreError> {
         let mut input = Self::section(input)?;
@@ -456,10 +463,17 @@ impl Tables {
         self.numbers = head.numbers.into_owned();
         self.brake = head.brake.into_owned();
         while input.limit() > 0 {
-            let item = Item::read(read_block(&mut input, &mut buffer)?)?;
+            let block = read_block(&mut input, &mut buffer)?;
+            if block.is_empty() {
+                logs.read(&mut input, keeps_items)?;
+                break;
+            }
+            let item = Item::read(block)?;
             match item.kind() {
-                // A cancellation is never stored, so the snapshot is damaged.
-                Kind::Cancel => return Err(DecodeError::Invalid("item").into()),
+                // These are never stored as items, so the snapshot is damaged.
+                Kind::Cancel | Kind::Append | Kind::Trim => {
+                    return Err(DecodeError::Invalid("item").into());
+                }
                 _ if !keeps_items => {}
                 Kind::Timer => self.timers.load(item),
                 Kind::Event | Kind::Deletion => self.events.push(item),
@@ -478,24 +492,14 @@ impl Tables {
         let _numbers = read_block(&mut input, &mut buffer)?;
         let mut messages = 0;
         while input.limit() > 0 {
-            let item = Item::read(read_block(&mut input, &mut buffer)?)?;
-            messages += u64::from(matches!(item.kind(), Kind::Message | Kind::SinkMessage));
+            let block = read_block(&mut input, &mut buffer)?;
+            if block.is_empty() {
+                Logs::default().read(&mut input, false)?;
+                break;
+            }
+            messages +=
+                u64::from(matches!(Item::read(block)?.kind(), Kind::Message | Kind::SinkMessage));
         }
         Ok(messages)
     }
-}
-
-/// Reads one block of a snapshot: a length, and then so many bytes, which replace the contents of
-/// `buffer` and are returned.
-fn read_block<'a>(input: &mut dyn Read, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], RestoreError> {
-    let mut length = [0; 4];
-    input.read_exact(&mut length)?;
-    let length = u32::from_le_bytes(length);
-    buffer.clear();
-    // The buffer grows only as bytes arrive, so a damaged length cannot cause a huge allocation.
-    let bytes_read = input.take(length.into()).read_to_end(buffer)?;
-    if bytes_read != length as usize {
-        return Err(DecodeError::Truncated.into());
-    }
-    Ok(buffer)
 }

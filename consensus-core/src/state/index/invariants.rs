@@ -4,6 +4,7 @@ use super::{
     Indexes, StoredIndexes, Values,
     entries::Entries,
     tables::{entry, read_values},
+    totals::checksum_of,
 };
 use crate::base::invariant::{Checked, require};
 
@@ -38,6 +39,19 @@ impl Indexes {
                 &(index, unstable_key),
             )?;
 
+            if let Some(sums) = &table.sums {
+                let mut expected = 0_u64;
+                for key in keys {
+                    read_values(
+                        index,
+                        &|index, values| add_values(key, index, values),
+                        &mut values,
+                    );
+                    expected = expected.wrapping_add(checksum_of(&values));
+                }
+                require(sums.checksum() == expected, "a total equals a scan", &index)?;
+                continue;
+            }
             let mut value_count = 0;
             for key in keys {
                 let subject = &(index, key);
@@ -89,8 +103,7 @@ mod tests {
         },
     };
 
-    const INDEX: Definition =
-        Definition { name: "price", version: 1, is_multi_valued: false, code: 0 };
+    const INDEX: Definition = Definition::plain("price");
 
     fn add_price(_index: &str, values: &mut Values) {
         values.add(&7_u8);

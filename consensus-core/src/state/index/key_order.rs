@@ -6,8 +6,7 @@ use std::str::FromStr;
 use super::{Definition, Values, encode};
 
 /// The index of the keys themselves. No method can have its name.
-pub const KEY_ORDER: Definition =
-    Definition { name: "#key", version: 1, is_multi_valued: false, code: 0 };
+pub const KEY_ORDER: Definition = Definition::plain("#key");
 
 /// The place of a key. A text that is no number as `to_string` writes it comes after all numbers.
 #[derive(serde::Serialize)]

@@ -153,7 +153,7 @@ impl Interval {
         }
     }
 
-    fn contains(&self, entry: &str) -> bool {
+    pub(super) fn contains(&self, entry: &str) -> bool {
         entry >= self.start.as_str() && self.end.as_deref().is_none_or(|end| entry < end)
     }
 
@@ -162,7 +162,7 @@ impl Interval {
     }
 
     /// Returns the start and the end of the entries that are in both intervals.
-    fn intersection<'a>(&'a self, other: &'a Self) -> (&'a str, Option<&'a str>) {
+    pub(super) fn intersection<'a>(&'a self, other: &'a Self) -> (&'a str, Option<&'a str>) {
         let start = self.start.as_str().max(&other.start);
         let end = self.end.iter().chain(&other.end).min();
         // A `BTreeSet` panics if a range ends before its start.
@@ -231,11 +231,8 @@ pub(crate) struct Reader<'a, E> {
 impl<E> Reader<'_, E> {
     /// Returns the page that the lookup asks for, unless the index is missing or may be wrong.
     pub(crate) fn read(&self, indexes: &Indexes) -> Result<LookupAnswer, E> {
-        let is_requested = |table: &&Table| {
-            let is_same_version = table.definition.version == self.lookup.version;
-            table.definition.name == self.lookup.index && is_same_version
-        };
-        let Some(table) = indexes.tables.iter().find(is_requested) else {
+        let table = indexes.find(&self.lookup.index, self.lookup.version);
+        let Some(table) = table.filter(|table| !table.definition.is_total) else {
             return Ok(LookupAnswer::Refused(Refusal::OtherRelease));
         };
         if let Some(refusal) = self.refusal_by(table) {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Definition, Indexes, KEY_ORDER, entries::Entries, tables::Source};
 use crate::state::{
+    row_map::RowMap,
     rows::{RowTable, Rows, TableId},
     scan::successor,
 };
@@ -76,7 +77,7 @@ impl StoredIndexes {
             let is_usable = |saved: &mut SavedIndex| {
                 // Release 0.1.4 has saved the plain name.
                 let is_same = (saved.name == saved_name(table.definition)
-                    || saved.name == table.definition.name)
+                    || (saved.name == table.definition.name && !table.definition.is_total))
                     && saved.version == table.definition.version;
                 is_same && saved.is_sound && head.form == form
             };
@@ -92,12 +93,16 @@ impl StoredIndexes {
                 };
                 // Release 0.1.4 has scanned integer keys without an index.
                 let was_usable = head.saved.iter().any(is_former) || name == KEY_ORDER.name;
-                edited.extend(was_usable.then_some(name));
+                // A total is added up from the states meanwhile.
+                edited.extend((was_usable && !table.definition.is_total).then_some(name));
                 table.unbuilt_from = Some(String::new());
                 head.next_number += 1;
                 head.next_number - 1
             };
             table.entries = Entries::Disk(all_entries.part(number));
+            if let Some(sums) = &mut table.sums {
+                sums.rows = RowMap::Disk(all_entries.part(number));
+            }
             numbers.push(number);
         }
         let IndexHead { saved: unused, next_number, mut obsolete, .. } = head;

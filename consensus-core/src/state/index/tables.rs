@@ -9,11 +9,14 @@ use std::{
     sync::OnceLock,
 };
 
-use super::{Definition, Refusal, Values, entries::Entries, key_of_entry};
+use super::{Definition, Refusal, Values, entries::Entries, key_of_entry, totals::Sums};
 
 /// An index on disk remembers so many keys for which its method fails. With more, it refuses all
 /// lookups until it is built again.
 const FAILURES_ON_DISK_MAX: usize = 10_000;
+
+/// Stands in a refusal for a key that is not known, or that the caller must not see.
+const UNKNOWN_KEY: &str = "..";
 
 /// Adds the values that one state has in the index with the given name. It adds none if the state
 /// does not exist. It calls the user's code, so it may panic.
@@ -29,7 +32,9 @@ pub struct Indexes {
 #[derive(Clone, Debug)]
 pub(super) struct Table {
     pub(super) definition: Definition,
+    /// A total has none, and has `sums` instead.
     pub(super) entries: Entries,
+    pub(super) sums: Option<Sums>,
     /// While an index on disk is being built: the first key whose state has no entries yet.
     pub(super) unbuilt_from: Option<String>,
     /// Whether `failures` lacks some keys, because there were too many.
@@ -60,7 +65,7 @@ impl Clone for LazyIndexes {
 }
 
 /// Is called for one state, with its key and the source of its values.
-type Visitor<'a> = &'a mut dyn FnMut(&str, Source<'_>);
+pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&str, Source<'_>);
 
 /// Calls a visitor for each state of a group. It is not an iterator, because a state on disk is
 /// decoded only for the time of its visit.
@@ -82,8 +87,33 @@ impl Indexes {
         self.tables.iter().map(|table| table.definition).collect()
     }
 
+    pub(super) fn find(&self, name: &str, version: u32) -> Option<&Table> {
+        let table = self.tables.iter().find(|table| table.definition.name == name)?;
+        (table.definition.version == version).then_some(table)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.tables.is_empty()
+    }
+
+    /// Copies the totals, without time for each of their values.
+    pub(crate) fn copy_of_totals(&self) -> Self {
+        let copy = |table: &Table| Table {
+            sums: table.sums.clone(),
+            unbuilt_from: table.unbuilt_from.clone(),
+            has_unlisted_failures: table.has_unlisted_failures,
+            // One failure suffices to refuse the total.
+            failures: table
+                .failures
+                .iter()
+                .take(1)
+                .map(|(key, why)| (key.clone(), why.clone()))
+                .collect(),
+            unstable_key: table.unstable_key.clone(),
+            ..Table::new(table.definition)
+        };
+        let totals = self.tables.iter().filter(|table| table.definition.is_total);
+        Self { tables: totals.map(copy).collect() }
     }
 
     /// Notes the values of a state that is about to be created, changed or deleted.
@@ -120,6 +150,7 @@ impl Table {
         Self {
             definition,
             entries: Entries::Memory(BTreeSet::new()),
+            sums: definition.is_total.then(Sums::default),
             unbuilt_from: None,
             has_unlisted_failures: false,
             failures: BTreeMap::new(),
@@ -132,6 +163,10 @@ impl Table {
     /// Builds one index from the values of all states.
     fn build(definition: Definition, for_each_state: ForEachState<'_>) -> Self {
         let mut table = Self::new(definition);
+        if definition.is_total {
+            for_each_state(&mut |key, source| table.add_state(key, source));
+            return table;
+        }
         let mut entries = Vec::new();
         let mut values = Values::default();
         let mut add_state = |key: &str, source: Source<'_>| {
@@ -153,6 +188,9 @@ impl Table {
 
     /// Returns the key of the first entry that only one of the two indexes has.
     fn first_differing_key(&self, other: &Self) -> Option<String> {
+        if let Some((own_sums, other_sums)) = self.sums.as_ref().zip(other.sums.as_ref()) {
+            return (own_sums.checksum() != other_sums.checksum()).then(|| UNKNOWN_KEY.to_owned());
+        }
         let own_entries = self.entries.to_set();
         let other_entries = other.entries.to_set();
         let differing_entry = own_entries.symmetric_difference(&other_entries).next()?;
@@ -167,7 +205,12 @@ impl Table {
 
     /// Returns whether the method has given usable values for every state so far.
     pub(super) fn is_sound(&self) -> bool {
-        self.failures.is_empty() && !self.has_unlisted_failures && self.unstable_key.is_none()
+        let has_failures = !self.failures.is_empty() || self.has_unlisted_failures;
+        !has_failures && self.unstable_key.is_none() && !self.has_drifted()
+    }
+
+    fn has_drifted(&self) -> bool {
+        self.sums.as_ref().is_some_and(Sums::has_drifted)
     }
 
     /// Adds the entries of a state that has none yet.
@@ -199,11 +242,14 @@ impl Table {
     pub(super) fn refusal(&self, is_covered: &dyn Fn(&str) -> bool) -> Option<Refusal> {
         if self.has_unlisted_failures {
             let reason = format!("its method has failed for more than {FAILURES_ON_DISK_MAX} keys");
-            return Some(Refusal::Failed { key: "..".to_owned(), reason });
+            return Some(Refusal::Failed { key: UNKNOWN_KEY.to_owned(), reason });
+        }
+        if self.has_drifted() {
+            return Some(Refusal::Unstable(UNKNOWN_KEY.to_owned()));
         }
         if let Some(key) = &self.unstable_key {
             // The caller may be authorized for one prefix only, so it must not see other keys.
-            let shown_key = if is_covered(key) { key.clone() } else { "..".to_owned() };
+            let shown_key = if is_covered(key) { key.clone() } else { UNKNOWN_KEY.to_owned() };
             return Some(Refusal::Unstable(shown_key));
         }
         let (key, reason) = self.failures.iter().find(|(key, _)| is_covered(key))?;
@@ -215,7 +261,9 @@ impl Table {
         // `begin_change` skips the keys that are known to fail. So a failure in `before` means that
         // the method has first succeeded and then failed for the same state.
         let mut is_unstable = self.before.failure.is_some();
-        if self.before != self.after {
+        if let Some(sums) = &mut self.sums {
+            is_unstable |= !sums.replace(&self.before, &self.after);
+        } else if self.before != self.after {
             let before = self.before.sorted();
             let after = self.after.sorted();
             let removed_values = before.iter().filter(|value| after.binary_search(value).is_err());

@@ -11,7 +11,8 @@ use serde::Serialize;
 use super::*;
 use crate::sim::Random;
 
-const WORDS: Definition = Definition { name: "words", version: 2, is_multi_valued: true, code: 0 };
+const WORDS: Definition =
+    Definition { version: 2, is_multi_valued: true, ..Definition::plain("words") };
 
 /// Returns a short text of the characters that the encoding treats in special ways.
 fn random_text(random: &mut Random) -> String {

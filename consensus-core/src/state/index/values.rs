@@ -13,9 +13,14 @@ use serde::{
     ser::{self, Impossible},
 };
 
+use super::Amount;
+
 /// An index keeps only so many bytes of an encoded value, which bounds the length of a cursor.
 /// Lookups with shorter values give the same keys as if nothing were cut off.
 pub const VALUE_BYTES_MAX: usize = 32 << 10;
+
+/// A page of a total has up to 1,000 values in two encodings, and must fit into a reply.
+const TOTAL_VALUE_BYTES_MAX: usize = 1_000;
 
 /// Ends a value. In an entry, the key follows.
 pub(super) const VALUE_END: char = '\0';
@@ -67,6 +72,10 @@ pub fn without_text_end(encoded: &str) -> &str {
 pub struct Values {
     /// The encoded values, each followed by [`VALUE_END`].
     encoded: String,
+    /// In a total: the values in MessagePack, from which callers can decode them.
+    plain: Vec<u8>,
+    /// In a total: the amount of each value, and where the value ends in `plain`.
+    amounts: Vec<(i128, usize)>,
     /// Why the values are not known, if that is so.
     pub(super) failure: Option<String>,
 }
@@ -77,6 +86,35 @@ impl Values {
         let start = self.encoded.len();
         let written = value.serialize(&mut Encoder(&mut self.encoded));
         self.end_value(start, written);
+    }
+
+    /// Adds a value of a total, with its amount.
+    pub fn add_amount<V: Serialize>(&mut self, value: &V, amount: &impl Amount) {
+        self.add(value);
+        let written = rmp_serde::encode::write_named(&mut self.plain, value);
+        self.end_amount(amount.widened(), written.is_ok());
+    }
+
+    fn end_amount(&mut self, amount: i128, is_written: bool) {
+        let plain_start = self.amounts.last().map_or(0, |(_, end)| *end);
+        let encoded = self.encoded.rsplit_terminator(VALUE_END).next().unwrap_or_default();
+        if !is_written {
+            self.fail("its value cannot be encoded".to_owned());
+        } else if encoded.len().max(self.plain.len() - plain_start) > TOTAL_VALUE_BYTES_MAX {
+            self.fail(format!("its value has over {TOTAL_VALUE_BYTES_MAX} bytes"));
+        }
+        self.amounts.push((amount, self.plain.len()));
+    }
+
+    /// Returns each value of a total in both encodings, with its amount. After a failure there are
+    /// none.
+    pub(super) fn amounts(&self) -> impl Iterator<Item = (&str, &[u8], i128)> {
+        let amounts = if self.failure.is_some() { &[] } else { self.amounts.as_slice() };
+        let mut start = 0;
+        self.encoded.split_inclusive(VALUE_END).zip(amounts).map(move |(value, (amount, end))| {
+            let plain = self.plain.get(std::mem::replace(&mut start, *end)..*end);
+            (value, plain.unwrap_or_default(), *amount)
+        })
     }
 
     fn end_value(&mut self, start: usize, written: Result<(), Unordered>) {
@@ -94,6 +132,8 @@ impl Values {
 
     pub(super) fn clear(&mut self) {
         self.encoded.clear();
+        self.plain.clear();
+        self.amounts.clear();
         self.failure = None;
     }
 

@@ -81,6 +81,13 @@ impl Collected {
         deletes
     }
 
+    /// Returns whether an item was appended to the log of the state whose command runs.
+    pub(crate) fn has_appended(&self) -> bool {
+        self.items
+            .iter()
+            .any(|item| item.kind() == Kind::Append && item.key() == self.key.as_bytes())
+    }
+
     /// Collects an effect of the running command, which the replica stores when the command ends or
     /// its transaction commits. `time` is when a timer is due, and the present time for other
     /// kinds. `period` is a repeating timer's, in milliseconds.
@@ -102,7 +109,7 @@ impl Collected {
         let bytes = value.len() + self.key.len().saturating_sub(STATE_KEY_BYTES_MAX);
         assert!(
             bytes <= VALUE_BYTES_MAX,
-            "a timer, event or message may have {VALUE_BYTES_MAX} bytes, but this one has {bytes}"
+            "a timer, event, message or item may have {VALUE_BYTES_MAX} bytes, but this one has {bytes}"
         );
         let mut item = Item::new(kind, time, self.key.as_bytes(), name.as_bytes(), value);
         if let Some(period) = period {

@@ -44,10 +44,14 @@ pub enum Kind {
     /// A message or a timer whose command has failed. The name is the encoded reply; empty after a
     /// panic.
     DeadLetter,
+    /// An item for the log of the state.
+    Append,
+    /// A trim of that log. The value is the time before which items are dropped.
+    Trim,
 }
 
 /// The kinds, by the byte that encodes them.
-const KINDS: [Kind; 7] = [
+const KINDS: [Kind; 9] = [
     Kind::Timer,
     Kind::Cancel,
     Kind::Event,
@@ -55,6 +59,8 @@ const KINDS: [Kind; 7] = [
     Kind::Message,
     Kind::SinkMessage,
     Kind::DeadLetter,
+    Kind::Append,
+    Kind::Trim,
 ];
 
 /// An effect of a command. Clones share the memory.

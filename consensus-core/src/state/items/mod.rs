@@ -2,17 +2,19 @@
 //!
 //! A command collects these items, and `effects/` stores and delivers them.
 
+mod blocks;
 mod collected;
 mod item;
 mod item_list;
 mod options;
 
+pub(crate) use blocks::{BLOCK_HEADER, read_block, write_block};
 pub(crate) use collected::Collected;
 pub use collected::{Trigger, TriggerKind};
 pub use item::{Item, Kind};
 pub use item_list::ItemList;
 pub(crate) use item_list::Totals;
-pub use options::{Emits, Limit, Options};
+pub use options::{Appends, Emits, Limit, Options};
 
 /// The maximum length of the name of a timer, a recipient or a singleton.
 pub const NAME_BYTES_MAX: usize = 256;

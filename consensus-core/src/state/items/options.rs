@@ -16,6 +16,16 @@ pub trait Emits {
     type Event: Serialize + DeserializeOwned + Send + 'static;
 }
 
+/// A state whose commands append to a log: `#[replica(log = Type)]`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no log",
+    note = "name the type of its items: `#[replica(keyed = String, log = MyItem)]`"
+)]
+pub trait Appends {
+    /// The type of the items.
+    type Item: Serialize + DeserializeOwned + Send + 'static;
+}
+
 /// A limit for the number of items, and for the bytes of their keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
@@ -60,6 +70,10 @@ pub struct Options {
     pub events: Option<Limit>,
     /// How many messages may wait; `None` if the state sends none.
     pub outbox: Option<Limit>,
+    /// Whether the states have logs.
+    pub has_log: bool,
+    /// Whether the family has a feed of changes.
+    pub has_changes: bool,
     /// Whether callers may delete a state.
     pub is_deletable: bool,
     /// Whether the state is one of a family.
@@ -78,6 +92,8 @@ impl Options {
     pub const NONE: Self = Self {
         events: None,
         outbox: None,
+        has_log: false,
+        has_changes: false,
         is_deletable: false,
         is_keyed: false,
         commands: &[],

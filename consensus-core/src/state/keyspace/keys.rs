@@ -33,6 +33,11 @@ pub fn users_key(stored: &str, is_in_keyspace: bool) -> &str {
     if is_in_keyspace { split_table(stored).1 } else { stored }
 }
 
+/// Returns the partition of a user's key.
+pub fn users_partition(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(partition, _)| partition)
+}
+
 /// Returns the partition of a stored key. A text without a slash is a partition of its own: the
 /// idempotency key of a transaction has a position too.
 #[inline]

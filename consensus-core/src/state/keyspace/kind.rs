@@ -7,7 +7,7 @@ use std::{borrow::Cow, panic::catch_unwind};
 use super::{
     commands::KeyspaceCommands,
     encoding::Encoding,
-    keys::{check_key, split_table},
+    keys::{check_key, split_table, users_partition},
     run::AnyPartition,
     states::{Keyspace, TableStates, new_states},
     table::Table,
@@ -104,7 +104,7 @@ impl KeyspaceType {
     /// Does what [`check_key`] does, and also checks the type of the partition's name.
     pub fn check_key(&self, table: &str, key: &str) -> Result<(), String> {
         check_key(table, key)?;
-        let (partition, _) = key.split_once('/').unwrap_or((key, ""));
+        let partition = users_partition(key);
         if self.partition.is_key.is_none_or(|is_key| is_key(partition)) {
             return Ok(());
         }
@@ -158,6 +158,8 @@ impl KeyspaceType {
         Options {
             events: sum(|options| options.events),
             outbox: sum(|options| options.outbox),
+            has_log: self.types().any(|state| state.effects.has_log),
+            has_changes: self.types().any(|state| state.effects.has_changes),
             is_keyed: true,
             commands: Vec::from_iter(commands).leak(),
             ..Options::NONE

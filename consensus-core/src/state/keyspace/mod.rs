@@ -27,6 +27,7 @@ mod table;
 
 pub use keys::{
     check_key, is_of_partition, partition_of, split_table, stored_key, stored_range, users_key,
+    users_partition,
 };
 pub use kind::{KeyspaceType, TableType, TableVisitor, Tables};
 pub use run::PROCEDURE_KEYS_MAX;

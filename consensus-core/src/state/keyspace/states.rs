@@ -20,7 +20,7 @@ use crate::{
     },
     state::{
         any_state::{AnyReplica, AnyState, Commands, StateType},
-        index::{IndexedStates, Indexes, LazyIndexes, Values},
+        index::{Definition, IndexedStates, Indexes, LazyIndexes, Values, Visitor},
         keyed::{Keyed, read_map_length},
         parts::Parts,
         replica::Replica,
@@ -400,12 +400,14 @@ impl IndexedStates for Keyspace {
         self.indexes.0.get_or_init(|| self.build_indexes())
     }
 
-    fn build_indexes(&self) -> Indexes {
-        Indexes::build(&self.keyspace.indexes, &|visit| {
-            for key in self.keys_from("") {
-                visit(key, &|index, values| self.add_values(key, index, values));
-            }
-        })
+    fn definitions(&self) -> Vec<Definition> {
+        self.keyspace.indexes.clone()
+    }
+
+    fn for_each_state(&self, visit: Visitor<'_>) {
+        for key in self.keys_from("") {
+            visit(key, &|index, values| self.add_values(key, index, values));
+        }
     }
 
     fn add_values(&self, key: &str, index: &str, values: &mut Values) {

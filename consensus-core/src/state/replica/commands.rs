@@ -2,9 +2,11 @@
 
 use std::mem;
 
-use super::{AnyState, Commands, Read, Rejection, Replica, Reply, undo::Step};
+use super::{
+    AnyState, Commands, Read, Rejection, Replica, Reply, side_tables::SideTables, undo::Step,
+};
 use crate::state::{
-    items::Collected,
+    items::{Collected, Item, Kind},
     reply::collect_reply,
     state_machine::{Cx, Failure, Rerun, Undo},
     transaction::{Parts, Position},
@@ -157,6 +159,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.local.spares.has_failure |= cx.failure.is_some();
         let based_key = key.filter(|_| undo == Undo::ByReplica);
         self.finish_command(&mut cx, position, command, based_key);
+        if self.tables.logs.has_feed() && cx.failure.is_none() {
+            self.record_command(command);
+        }
         *rerun = cx.take_rerun();
         result
     }
@@ -207,13 +212,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.store_effects(mem::take(&mut cx.collected));
     }
 
-    pub(super) fn store_effects(&mut self, collected: Collected) {
+    pub(super) fn store_effects(&mut self, mut collected: Collected) {
+        if self.state_type.effects.has_log && !self.versions.has_logs() {
+            // Callers wait for that version, so only a timer or a message can run this early.
+            let is_for_log = |item: &mut Item| matches!(item.kind(), Kind::Append | Kind::Trim);
+            if collected.items.extract_if(.., is_for_log).count() > 0 {
+                tracing::error!("an item is lost, because not all members of the group know logs");
+            }
+        }
         if self.awaits_receipts() {
             self.history.unconfirmed.add_effects(&collected.items, &self.additions.fields);
         }
         let state_type = self.state_type;
         let has_events = |key: &str| state_type.of_key(key).effects.events.is_some();
-        self.tables.effects.store(collected, state_type.effects.events, &has_events);
+        let SideTables { effects, logs, .. } = &mut self.tables;
+        effects.store(collected, logs, state_type.effects.events, &has_events);
     }
 
     /// Returns the position in the log that the commands of the present entry see.

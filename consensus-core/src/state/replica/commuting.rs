@@ -90,6 +90,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(crate) fn commutes(&self, entry: &Bytes, commands: &dyn Commands) -> bool {
         // From then on, an idempotency key counts for one state.
         self.versions.scopes_keys()
+            // The feed would show a marked entry only after the next barrier.
+            && !self.state_type.effects.has_changes
             && commands.batched().is_none()
             && commands.may_share_entry()
             && EnvelopeRef::command(entry).is_some_and(|command| !self.has_effects(&command))
@@ -105,6 +107,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Reply {
         let mut unsettled = self.unsettled.take().unwrap_or_default();
         unsettled.now = unsettled.now.max(envelope.at);
+        self.tables.logs.awaits_barrier = true;
         let reply = match envelope.body.numbered() {
             Some(numbered) => {
                 self.apply_commuting_in_session(&mut unsettled, key_hash, numbered, envelope, read)
@@ -200,6 +203,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline(never)]
     fn store_unsettled(&mut self, Unsettled { now, acknowledged, replies, keys, .. }: Unsettled) {
         self.now = self.now.max(now);
+        self.tables.logs.awaits_barrier = false;
+        self.record_changes();
         for (session, low) in acknowledged {
             self.sessions.renew(session, low, self.now);
         }

@@ -82,11 +82,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             && check_each(request, fail_on_effects).is_err()
     }
 
-    /// Returns whether a request must wait until the group knows effects.
+    /// Returns whether a request must wait until the group knows effects, or logs.
     #[inline]
     pub(crate) fn awaits_effects(&self, request: &[u8]) -> bool {
-        !self.versions.has_effects()
-            && (self.has_effects(request) || EffectCommand::in_request(request).is_some())
+        if !self.versions.has_effects() {
+            return self.has_effects(request) || EffectCommand::in_request(request).is_some();
+        }
+        self.state_type.effects.has_log && !self.versions.has_logs() && self.has_effects(request)
     }
 
     /// Refuses a caller's command if it is internal, which means that only timers and messages may
@@ -122,6 +124,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             {
                 "not all members of the group can brake messages yet"
             }
+            EffectCommand::Tidy { .. } | EffectCommand::EraseLogs { .. }
+                if !self.versions.has_logs() =>
+            {
+                "not all members of the group know logs yet"
+            }
+            EffectCommand::Tidy { feeds } if !self.can_have_feeds(feeds) => "the feed has no table",
             EffectCommand::Delete(key) if !self.state_type.of_key(key).effects.is_deletable => {
                 "the state lacks `#[replica(delete)]`"
             }
@@ -297,6 +305,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             EffectCommand::Brake { keys, is_wide } => self.brake(keys, is_wide),
             EffectCommand::DropOutbox => self.drop_outbox(),
+            EffectCommand::Tidy { feeds } => self.tidy(feeds).into(),
+            EffectCommand::EraseLogs { history_age, from } => {
+                return self.erase_logs(history_age, from);
+            }
         };
         Ok(to_compact(&number))
     }

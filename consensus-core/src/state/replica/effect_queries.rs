@@ -61,7 +61,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // The caller of a split family asks each region for its own part of the keys.
             EffectQuery::Within(span, query) => {
                 let query = EffectQuery::in_request(&query).ok_or(Rejection::Malformed)?;
-                let takes_span = query.lists_keys()
+                let takes_span = query.reads_span()
                     || matches!(
                         query,
                         EffectQuery::Events { key: None, .. } | EffectQuery::FormerBounds
@@ -94,6 +94,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 to_compact(&self.list_table(table, key.as_deref(), after))
             }
             EffectQuery::Quarantined => to_compact(&self.list_quarantined()),
+            EffectQuery::Total(_) => return Err(Rejection::Malformed),
+            EffectQuery::Log(query) => self.read_log(&query)?,
+            EffectQuery::Changes(feed) => {
+                self.read_feed(&feed, span, &|key| self.answer_unlocked(key, &feed.query))?
+            }
         })
     }
 

@@ -30,13 +30,14 @@ impl TableDigests {
     fn of(tables: impl Iterator<Item = Digest>) -> Self {
         // Replicas of two releases compare their digests by position. A new one goes to the end.
         // "counters" covers messages and timers too, so it comes after them.
-        const ORDER: [&str; 6] = [
+        const ORDER: [&str; 7] = [
             "messages",
             "timers",
             "open transactions",
             "counters",
             "spans of keys",
             "committed transactions",
+            "quarantine",
         ];
         let mut digests = Vec::from_iter(tables.map(|(name, hash)| (name.to_owned(), hash)));
         digests.sort_by_key(|(name, _)| {

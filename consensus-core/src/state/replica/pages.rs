@@ -1,7 +1,7 @@
 //! The pages in which the data of a span travels.
 //!
 //! States and timers are read by key, and again when the key has changed. Idempotency keys, events
-//! and messages are only ever appended, so they are read once, in order.
+//! and messages are only ever appended, so they are read once, in order. Logs travel row by row.
 
 use std::{
     borrow::Cow,
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AnyState, Replica, StopReason,
-    side_tables::Moved,
+    side_tables::{Arrival, Moved},
     spans::{Changes, RegionState},
 };
 use crate::{
@@ -26,6 +26,7 @@ use crate::{
     state::{
         effects::{Item, Remainder},
         items::EXAMINED_MAX,
+        logs::MovedRows,
         spans::{Action, Layout, Mutant, Step},
         transaction::Parts,
     },
@@ -42,6 +43,8 @@ pub(crate) struct CopyCursor {
     pub(super) idempotency_key: u64,
     /// The last revisions of events, messages and dead letters.
     pub(super) revisions: [u64; 3],
+    /// The next row of the logs.
+    pub(super) log_row: Vec<u8>,
 }
 
 impl CopyCursor {
@@ -62,9 +65,16 @@ pub(super) struct Page {
     pub(super) idempotency_keys: Bytes,
     /// In the last page: the counter of effects, and what else is known of them.
     pub(super) last: Option<(u64, Remainder)>,
-    /// The names of quarantined calls, by key. A group without any sends the form of release 0.1.4.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// A group without any of these sends the form of release 0.1.4.
+    #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
+    pub(super) extras: Extras,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Extras {
+    /// The names of quarantined calls, by key.
     pub(super) quarantined: Vec<(String, BTreeSet<String>)>,
+    pub(super) logs: MovedRows,
 }
 
 /// A page with its decoded states.
@@ -124,14 +134,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut room = bytes;
         let span = changes.span.clone();
         let moved = Moved { layout: self.layout(), span: &span };
-        let tables = self.tables.each();
         // Each kind of data is read only when the kinds before it have been read to their end.
         let has_read_all = self.add_unread_keys(&mut page, &mut room, cursor, &mut changes)?
-            && tables.iter().all(|table| table.read_span(moved, cursor, &mut page, &mut room))
+            && self
+                .tables
+                .each_mut()
+                .into_iter()
+                .all(|table| table.read_span(moved, cursor, &mut page, &mut room))
             && self.add_changed_keys(&mut page, &mut room, &mut changes)?;
         // A frozen span does not change any more, so this page is the last one.
         if has_read_all && is_frozen {
-            for table in tables {
+            for table in self.tables.each() {
                 table.read_frozen(moved, &mut page);
             }
         }
@@ -266,10 +279,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             self.machine.take_states(&mut *state);
         }
-        let oldest_kept = self.now - self.key_lifetime;
-        let oldest_kept = self.versions.keeps_age_of_keys().then_some(oldest_kept);
+        let arrival = Arrival {
+            oldest_key: self.versions.keeps_age_of_keys().then_some(self.now - self.key_lifetime),
+            is_split: region.own.span.is_none(),
+            is_last: page.last.is_some(),
+        };
         for table in self.tables.each_mut() {
-            table.store_page(&mut page, &mut region.staged, oldest_kept)?;
+            table.store_page(&mut page, &mut region.staged, arrival)?;
         }
         Ok(())
     }

@@ -7,6 +7,8 @@
 //! * In memory, it begins empty, and *saves* each state before its first change. For the time of a
 //!   read, it borrows the present states, and hides those whose keys it has saved.
 //!
+//! Totals and logs are in maps whose copies share their rows.
+//!
 //! Pins belong to one process. They are in no snapshot, and change no result of a command.
 
 use std::{
@@ -16,7 +18,10 @@ use std::{
     sync::Arc,
 };
 
-use super::{AnyReplica, AnyState, Rejection, Replica, Reply, spans::RegionState};
+use super::{
+    AnyReplica, AnyState, GroupCommand, Rejection, Replica, Reply, spans::RegionState,
+    totals::Totals,
+};
 use crate::{
     base::{codec::to_compact, time::Time},
     state::{
@@ -25,7 +30,6 @@ use crate::{
         index::{EntryPage, Lookup, LookupAnswer},
         keyspace::Keyspace,
         parts::{Key, Parts},
-        request::split_key,
         rows::Order,
         scan::{KeyPage, KeyRange, PAGE_KEYS_MAX},
         spans::Span,
@@ -40,6 +44,8 @@ pub(super) struct Pins {
     kept: BTreeMap<u64, Box<AnyReplica>>,
     /// Set if the replica is itself a pin of states in memory.
     saved: Option<Saved>,
+    /// Set if the replica is itself a pin.
+    totals: Option<Totals>,
 }
 
 /// The states that have changed since a pin was made, as they were then.
@@ -47,6 +53,29 @@ struct Saved {
     /// This includes the keys that had no state.
     keys: Arc<BTreeSet<Key>>,
     states: Box<AnyReplica>,
+}
+
+/// A query that a pin can answer.
+enum PinRead {
+    OfUser,
+    OfFramework(EffectQuery, Span),
+}
+
+impl PinRead {
+    fn of(query: &[u8]) -> Option<Self> {
+        let (read, span) = match EffectQuery::in_request(query) {
+            Some(EffectQuery::Within(span, inner)) => (EffectQuery::in_request(&inner)?, span),
+            Some(read) => (read, Span::default()),
+            None => return (!GroupCommand::is_encoded_in(query)).then_some(Self::OfUser),
+        };
+        let is_known = read.reads_span() || matches!(read, EffectQuery::Log(_));
+        is_known.then_some(Self::OfFramework(read, span))
+    }
+}
+
+/// Returns whether a moment can answer an encoded query.
+pub fn is_read_of_moment(query: &[u8]) -> bool {
+    PinRead::of(query).is_some()
 }
 
 /// A copy of a replica has no pins.
@@ -78,6 +107,11 @@ impl Pins {
         self.saved.as_ref().is_some_and(|saved| saved.keys.contains(key))
     }
 
+    /// Returns the saved states, if this is a pin in memory.
+    pub(super) fn saved_states(&self) -> Option<&AnyReplica> {
+        self.saved.as_ref().map(|saved| &*saved.states)
+    }
+
     /// Returns the saved keys and states, if this is a pin of a keyspace in memory.
     pub(super) fn saved_of_keyspace(&self) -> Option<(&Arc<BTreeSet<Key>>, &Keyspace)> {
         let Saved { keys, states } = self.saved.as_ref()?;
@@ -100,7 +134,7 @@ impl AnyReplica {
     /// Keeps the present states of a family readable under `number`.
     pub(crate) fn pin(&mut self, number: u64) {
         assert!(self.state_type.is_family, "only the changes of keys are noted");
-        let pin = if self.is_on_disk {
+        let mut pin = if self.is_on_disk {
             self.reader_of(self.machine.copy(None))
         } else {
             let states = self.reader_of((self.state_type.default)());
@@ -108,6 +142,10 @@ impl AnyReplica {
             pin.local.pins.saved = Some(Saved { keys: Arc::default(), states });
             pin
         };
+        pin.local.pins.totals = Some(self.totals());
+        pin.tables.logs = self.tables.logs.copy_for_reading();
+        pin.tables.effects.numbers.counter = self.tables.effects.counter();
+        pin.tables.effects.numbers.origin = self.tables.effects.numbers.origin;
         self.local.pins.kept.insert(number, pin);
     }
 
@@ -142,10 +180,10 @@ impl AnyReplica {
             Err(Danger::Shown) => return Some(Err(Rejection::Quarantined)),
         }
         let reply = if self.is_on_disk {
-            pin.query(query)
+            pin.query_as_pin(query)
         } else {
             pin.machine.exchange(&mut self.machine);
-            let reply = pin.query_with_saved(query);
+            let reply = pin.query_as_pin(query);
             pin.machine.exchange(&mut self.machine);
             reply
         };
@@ -155,40 +193,41 @@ impl AnyReplica {
         pin.read_failure().is_none().then_some(reply)
     }
 
-    /// Answers a query in a pin that has borrowed the present states.
-    fn query_with_saved(&self, query: &[u8]) -> Reply {
-        let saved = self.local.pins.saved.as_ref().expect("a pin in memory saves states");
-        if let Some(listing) = EffectQuery::in_request(query) {
-            return self.list_with_saved(&saved.states, listing, &Span::default());
-        }
-        let (key, _) = split_key(query).ok_or(Rejection::Malformed)?;
-        let key = str::from_utf8(key).or(Err(Rejection::Malformed))?;
-        // The tables of a partition choose between the two for each key that they read.
-        let is_saved = saved.keys.contains(key) && !self.is_for_partition(query);
-        if is_saved { saved.states.query(query) } else { self.query(query) }
+    /// Returns the replica that has the pinned state of a key: this pin, or its saved states.
+    pub(super) fn holder_of(&self, key: &str) -> &Self {
+        self.local.pins.saved_states().filter(|_| self.local.pins.hides(key)).unwrap_or(self)
     }
 
-    fn list_with_saved(&self, saved: &Self, listing: EffectQuery, span: &Span) -> Reply {
-        match listing {
-            EffectQuery::Scan(range) => self.scan_with_saved(saved, range, Order::Ascending, span),
-            EffectQuery::ScanDown(range) => {
-                self.scan_with_saved(saved, range, Order::Descending, span)
+    /// Answers a query in a pin. One in memory must have borrowed the present states.
+    fn query_as_pin(&self, query: &[u8]) -> Reply {
+        let (read, span) = match PinRead::of(query).ok_or(Rejection::Malformed)? {
+            PinRead::OfFramework(read, span) => (read, span),
+            // The tables of a partition choose between the two for each key that they read.
+            PinRead::OfUser if self.is_for_partition(query) => return self.query(query),
+            PinRead::OfUser => {
+                let key = self.key_of_command(query).ok_or(Rejection::Malformed)?;
+                return self.holder_of(key).query(query);
             }
-            EffectQuery::Lookup(lookup) => {
-                self.look_up_with_saved(saved, *lookup, span).map(|answer| to_compact(&answer))
+        };
+        match (read, self.local.pins.saved_states()) {
+            (EffectQuery::Scan(range), Some(saved)) => {
+                self.scan_with_saved(saved, range, Order::Ascending, &span)
             }
-            EffectQuery::Within(span, inner) => {
-                let inner = EffectQuery::in_request(&inner).filter(EffectQuery::lists_keys);
-                self.list_with_saved(saved, inner.ok_or(Rejection::Malformed)?, &span)
+            (EffectQuery::ScanDown(range), Some(saved)) => {
+                self.scan_with_saved(saved, range, Order::Descending, &span)
             }
-            EffectQuery::Events { .. }
-            | EffectQuery::WithCursor(_)
-            | EffectQuery::Token(_)
-            | EffectQuery::List { .. }
-            | EffectQuery::Ownership
-            | EffectQuery::FormerBounds
-            | EffectQuery::Export
-            | EffectQuery::Quarantined => Err(Rejection::Malformed),
+            (EffectQuery::Lookup(lookup), Some(saved)) => {
+                self.look_up_with_saved(saved, *lookup, &span).map(|answer| to_compact(&answer))
+            }
+            (EffectQuery::Total(total), _) => {
+                let totals = self.local.pins.totals.as_ref().expect("a pin has copied the totals");
+                self.add_up(totals, &total, &span).map(|answer| to_compact(&answer))
+            }
+            (EffectQuery::Changes(feed), _) => {
+                let answer = |key: &str| self.holder_of(key).answer_unlocked(key, &feed.query);
+                self.read_feed(&feed, &span, &answer)
+            }
+            (read, _) => self.answer_effect_query(read, &span),
         }
     }
 

@@ -182,6 +182,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.local.spares.has_failure |= cx.failure.is_some();
         *rerun = cx.take_rerun();
         self.store_effects(cx.collected);
+        self.record_changes();
         result
     }
 
@@ -222,6 +223,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.tables.transactions.changes.note_key(key, self.applied);
         }
         self.local.spares.forget(key);
+        self.tables.logs.note_change(key);
         if self.awaits_receipts() {
             self.history.unconfirmed.keys.insert(key.to_owned());
         }

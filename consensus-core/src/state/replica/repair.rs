@@ -120,7 +120,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             self.note_changed_key(key.as_bytes());
             self.machine.erased().replace_state(&key, &mut *state);
+            self.record_repair(&key);
         }
+        self.record_changes();
         // Watches and transactions that have read before this entry must read again.
         self.tables.transactions.note_change(&Parts::All, self.applied);
         Ok(to_compact(&Some(self.applied.0)))

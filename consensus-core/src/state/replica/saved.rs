@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! length u32 | tables: group, index, time, sessions, keys, versions, transactions
-//! effects, from version 5 of the framework on
+//! effects, from version 5 of the framework on, and the logs of states if there are any
 //! state in named MessagePack
 //! ```
 //!
@@ -89,10 +89,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     pub(super) fn write_up_to_state(&self, out: &mut dyn Write) -> io::Result<()> {
         // The format interleaves the tables, so they are named here. A new one needs its section.
-        let SideTables { keys, effects, transactions, quarantine: _ } = &self.tables;
+        let SideTables { keys, logs, effects, transactions, quarantine: _ } = &self.tables;
         self.write_tables(keys, out)?;
         if self.versions.has_effects() {
-            effects.write(&transactions.counters(), out)?;
+            effects.write(&transactions.counters(), logs, out)?;
         }
         Ok(())
     }
@@ -197,7 +197,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Result<u32, RestoreError> {
         let form = self.load_up_to_effects(input, keeps_keys)?;
         if self.versions.has_effects() {
-            self.tables.transactions.set_counters(self.tables.effects.read(input, keeps_keys)?);
+            let SideTables { logs, effects, transactions, .. } = &mut self.tables;
+            transactions.set_counters(effects.read(input, logs, keeps_keys)?);
         }
         Ok(form)
     }

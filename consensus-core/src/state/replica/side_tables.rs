@@ -1,4 +1,4 @@
-//! What belongs to a key besides its state: idempotency keys, effects, prepared calls and the
+//! What belongs to a key besides its state: idempotency keys, logs, effects, prepared calls and the
 //! quarantine.
 //!
 //! A split, a merge, an erasure, a restore and a comparison must each treat all of these tables.
@@ -23,6 +23,7 @@ use crate::{
     state::{
         containment::Quarantine,
         effects::{Item, Staged, Tables},
+        logs::Logs,
         spans::{Layout, Ownership, Phase, Span},
         transaction::TransactionTable,
     },
@@ -32,6 +33,8 @@ use crate::{
 pub(super) struct SideTables {
     /// Idempotency keys, with their replies.
     pub(super) keys: Keys,
+    /// The logs of the states, and the feed of changes.
+    pub(super) logs: Logs,
     /// Timers, events, messages, dead letters and the marks of deliveries.
     pub(super) effects: Tables,
     /// Prepared calls and their locks.
@@ -41,14 +44,14 @@ pub(super) struct SideTables {
 }
 
 impl SideTables {
-    pub(super) fn each(&self) -> [&dyn SideTable; 4] {
-        let Self { keys, effects, transactions, quarantine } = self;
-        [keys, effects, transactions, quarantine]
+    pub(super) fn each(&self) -> [&dyn SideTable; 5] {
+        let Self { keys, logs, effects, transactions, quarantine } = self;
+        [keys, logs, effects, transactions, quarantine]
     }
 
-    pub(super) fn each_mut(&mut self) -> [&mut dyn SideTable; 4] {
-        let Self { keys, effects, transactions, quarantine } = self;
-        [keys, effects, transactions, quarantine]
+    pub(super) fn each_mut(&mut self) -> [&mut dyn SideTable; 5] {
+        let Self { keys, logs, effects, transactions, quarantine } = self;
+        [keys, logs, effects, transactions, quarantine]
     }
 }
 
@@ -69,7 +72,7 @@ pub(super) trait SideTable {
     /// Adds the next part of a span to a page, and subtracts its length from `room`. Returns
     /// whether it has reached the end.
     fn read_span(
-        &self,
+        &mut self,
         moved: Moved<'_>,
         cursor: &mut CopyCursor,
         page: &mut Page,
@@ -80,7 +83,7 @@ pub(super) trait SideTable {
     fn read_frozen(&self, moved: Moved<'_>, page: &mut Page);
 
     /// Takes its part out of a page, at the target of a hand-over. What must stay unseen until the
-    /// group owns the span goes to `staged`. Idempotency keys from before `oldest_key` are left out.
+    /// group owns the span goes to `staged`.
     ///
     /// # Errors
     /// The reason to abort the hand-over.
@@ -88,7 +91,7 @@ pub(super) trait SideTable {
         &mut self,
         page: &mut Page,
         staged: &mut Staged,
-        oldest_key: Option<WallTime>,
+        arrival: Arrival,
     ) -> Result<(), &'static str>;
 
     /// Takes over what it has staged. `before` is the ownership without the loaded span.
@@ -128,6 +131,16 @@ pub(super) struct Moved<'a> {
     pub(super) span: &'a Span,
 }
 
+/// The circumstances in which a page reaches the target of a hand-over.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival {
+    /// Idempotency keys from before this time are left out.
+    pub(super) oldest_key: Option<WallTime>,
+    /// Whether the target has no keys of its own.
+    pub(super) is_split: bool,
+    pub(super) is_last: bool,
+}
+
 /// The occasion on which a group removes the data of keys that it does not own.
 pub(super) enum Removal<'a> {
     /// The source of a hand-over has released its span.
@@ -163,7 +176,7 @@ impl SideTable for Keys {
     fn remove_key(&mut self, _: &str) {}
 
     fn read_span(
-        &self,
+        &mut self,
         moved: Moved<'_>,
         cursor: &mut CopyCursor,
         page: &mut Page,
@@ -181,7 +194,7 @@ impl SideTable for Keys {
         &mut self,
         page: &mut Page,
         _: &mut Staged,
-        oldest_key: Option<WallTime>,
+        Arrival { oldest_key, .. }: Arrival,
     ) -> Result<(), &'static str> {
         self.add_moved(mem::take(&mut page.idempotency_keys), oldest_key)
             .or(Err("a page is damaged"))
@@ -232,6 +245,86 @@ impl SideTable for Keys {
     }
 }
 
+/// A log may be larger than the memory, so it travels and is swept apart from its state.
+impl SideTable for Logs {
+    fn keys_from(&self, _: &str) -> Box<dyn Iterator<Item = String> + '_> {
+        Box::new(iter::empty())
+    }
+
+    fn read_key(&self, _: &str, _: &mut Page) -> usize {
+        0
+    }
+
+    fn remove_key(&mut self, _: &str) {}
+
+    fn read_span(
+        &mut self,
+        moved: Moved<'_>,
+        cursor: &mut CopyCursor,
+        page: &mut Page,
+        room: &mut usize,
+    ) -> bool {
+        let is_moved = |key: &[u8]| moved.layout.is_in(key, moved.span);
+        self.read_rows(&is_moved, &mut cursor.log_row, &mut page.extras.logs, room)
+    }
+
+    fn read_frozen(&self, moved: Moved<'_>, page: &mut Page) {
+        self.read_feeds(moved.span, &mut page.extras.logs);
+    }
+
+    fn store_page(
+        &mut self,
+        page: &mut Page,
+        _: &mut Staged,
+        arrival: Arrival,
+    ) -> Result<(), &'static str> {
+        let moved = mem::take(&mut page.extras.logs);
+        self.store_rows(&moved);
+        if arrival.is_last {
+            self.adopt_feeds(moved, arrival.is_split);
+        }
+        Ok(())
+    }
+
+    fn activate(&mut self, _: &Ownership, _: &mut Staged, _: Versions) {}
+
+    fn keep_only(&mut self, kept: &Ownership, removal: &mut Removal<'_>, _: Versions) -> bool {
+        match removal {
+            Removal::BeforeStates { limit, .. } => {
+                return self.sweep(kept.layout, kept.span.as_ref(), *limit);
+            }
+            Removal::Restore(_) | Removal::AfterStates => self.end_sweep(),
+            Removal::Release => {}
+        }
+        true
+    }
+
+    // That can take many entries, so an erasure sends its own command for it.
+    fn drop_expired(&mut self, _: Ages) -> bool {
+        true
+    }
+
+    fn begin_new_cluster(&mut self, index: Index, _: Versions) {
+        self.end_cursors(index.0);
+    }
+
+    fn digests(&self, _: Versions) -> Vec<Digest> {
+        Vec::from_iter(self.digest().map(|digest| ("logs", digest)))
+    }
+
+    fn digests_of_contents(&self, _: WallTime) -> Vec<Digest> {
+        Vec::from_iter(self.digest_of_contents().map(|digest| ("logs", digest)))
+    }
+
+    fn bytes_in_memory(&self) -> usize {
+        self.resident_bytes()
+    }
+
+    fn bytes_in_snapshot(&self) -> usize {
+        self.encoded_bytes()
+    }
+}
+
 impl SideTable for Tables {
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = String> + '_> {
         Box::new(self.timers.keys_from(first))
@@ -251,7 +344,7 @@ impl SideTable for Tables {
     }
 
     fn read_span(
-        &self,
+        &mut self,
         moved: Moved<'_>,
         cursor: &mut CopyCursor,
         page: &mut Page,
@@ -268,7 +361,7 @@ impl SideTable for Tables {
         &mut self,
         page: &mut Page,
         staged: &mut Staged,
-        _: Option<WallTime>,
+        _: Arrival,
     ) -> Result<(), &'static str> {
         let remainder = page.last.take().map(|(_, remainder)| remainder);
         self.stage(staged, mem::take(&mut page.items), remainder)
@@ -343,18 +436,13 @@ impl SideTable for TransactionTable {
 
     fn remove_key(&mut self, _: &str) {}
 
-    fn read_span(&self, _: Moved<'_>, _: &mut CopyCursor, _: &mut Page, _: &mut usize) -> bool {
+    fn read_span(&mut self, _: Moved<'_>, _: &mut CopyCursor, _: &mut Page, _: &mut usize) -> bool {
         true
     }
 
     fn read_frozen(&self, _: Moved<'_>, _: &mut Page) {}
 
-    fn store_page(
-        &mut self,
-        _: &mut Page,
-        _: &mut Staged,
-        _: Option<WallTime>,
-    ) -> Result<(), &'static str> {
+    fn store_page(&mut self, _: &mut Page, _: &mut Staged, _: Arrival) -> Result<(), &'static str> {
         Ok(())
     }
 
@@ -417,7 +505,7 @@ impl SideTable for Quarantine {
 
     fn read_key(&self, key: &str, page: &mut Page) -> usize {
         let Some(names) = self.names.get(key) else { return 0 };
-        page.quarantined.push((key.to_owned(), names.clone()));
+        page.extras.quarantined.push((key.to_owned(), names.clone()));
         key.len() + names.iter().map(String::len).sum::<usize>()
     }
 
@@ -425,7 +513,7 @@ impl SideTable for Quarantine {
         self.names.remove(key);
     }
 
-    fn read_span(&self, _: Moved<'_>, _: &mut CopyCursor, _: &mut Page, _: &mut usize) -> bool {
+    fn read_span(&mut self, _: Moved<'_>, _: &mut CopyCursor, _: &mut Page, _: &mut usize) -> bool {
         true
     }
 
@@ -435,9 +523,9 @@ impl SideTable for Quarantine {
         &mut self,
         page: &mut Page,
         _: &mut Staged,
-        _: Option<WallTime>,
+        _: Arrival,
     ) -> Result<(), &'static str> {
-        self.names.extend(mem::take(&mut page.quarantined));
+        self.names.extend(mem::take(&mut page.extras.quarantined));
         Ok(())
     }
 

@@ -35,7 +35,7 @@ pub struct Size {
     pub epoch: u64,
     /// The number of states.
     pub keys: u64,
-    /// The encoded length of states, timers and messages. Data that expires is left out.
+    /// The encoded length of states, logs, timers and messages. Data that expires is left out.
     pub bytes: u64,
     /// The position that halves the bytes, if there is more than one key.
     pub middle: Option<String>,
@@ -124,7 +124,13 @@ impl AnyReplica {
         let all_calls: u64 = calls.values().sum();
         let hottest = calls.iter().find(|(_, count)| **count * 2 > all_calls);
         let hot_key = hottest.map(|(key, _)| key.clone());
-        let weights = self.weights();
+        let mut weights = self.weights();
+        let bytes = weights.values().sum::<u64>()
+            + self.tables.logs.lasting_bytes()
+            + self.tables.effects.outbox().bytes() as u64;
+        for (key, bytes) in self.tables.logs.weights() {
+            *weights.entry(self.unit_of(&key)).or_default() += bytes;
+        }
         let largest = match self.layout() {
             Layout::Partition => weights.iter().max_by_key(|(_, bytes)| **bytes),
             Layout::Hash | Layout::Range => self.sizes().and_then(SizeSample::largest),
@@ -136,7 +142,7 @@ impl AnyReplica {
         Some(Size {
             epoch: self.epoch(),
             keys: self.machine.key_count() as u64,
-            bytes: weights.values().sum::<u64>() + self.tables.effects.outbox().bytes() as u64,
+            bytes,
             middle: middle(self.layout(), &weights),
             largest,
             call_middle: if hot_key.is_some() { None } else { middle(self.layout(), &calls) },

@@ -91,6 +91,7 @@ fn inner_key(request: &[u8]) -> Option<Vec<u8>> {
     match (command, EffectQuery::in_request(request)) {
         (Some(EffectCommand::CancelTimer { key, .. }), _)
         | (_, Some(EffectQuery::Events { key: Some(key), .. })) => Some(key.into()),
+        (_, Some(EffectQuery::Log(query))) => Some(query.key.into()),
         (Some(EffectCommand::Fenced { command: inner, .. }), _)
         | (Some(EffectCommand::Complete { command: inner, .. }), _)
         | (_, Some(EffectQuery::WithCursor(inner))) => Some(split_key(&inner)?.0.into()),
@@ -440,10 +441,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             },
             Action::Release => {
                 region.changes = None;
+                self.tables.logs.end_copy();
                 self.keep_only(&next, Removal::Release);
             }
             Action::Activate(counters) => self.activate(region, counters),
-            Action::Abort => region.changes = None,
+            Action::Abort => {
+                region.changes = None;
+                self.tables.logs.end_copy();
+            }
             Action::Drop | Action::Discard => {
                 region.pieces = Vec::new();
                 region.staged = Staged::default();

@@ -1,5 +1,7 @@
 //! The transactions of a group, as its replica carries them out.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::{AnyState, Rejection, Replica, Reply, group_command::GroupCommand};
@@ -63,6 +65,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return Some(Parts::of_state(range.end?.strip_suffix('\0')?));
             }
             Some(EffectQuery::Export) => return Some(Parts::All),
+            Some(EffectQuery::Log(query)) => return Some(Parts::of_state(&query.key)),
             Some(EffectQuery::Within(_, inner)) => {
                 let lists_keys = EffectQuery::in_request(&inner)?.lists_keys();
                 return if lists_keys { self.parts_read_by(&inner) } else { None };
@@ -131,22 +134,33 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if !self.local.spares.is_empty() || self.awaits_receipts() {
             self.note_changes_by(&command);
         }
+        let fed_keys = self.tables.logs.has_feed().then(|| self.keys_committed_by(&command));
         let reply = self.answer_entry(command, task);
         let collected = self.tables.transactions.take_effects();
+        let has_run_calls = collected.counter.is_some();
         if let Some(field) = collected.discarded_field {
             self.note_lost_write(field);
         }
         self.store_effects(collected);
+        if let Some(keys) = fed_keys.filter(|_| has_run_calls) {
+            keys.iter().for_each(|key| self.tables.logs.note_change(key));
+            self.record_changes();
+        }
         self.withhold_fields();
         reply
     }
 
-    /// Notes the states that an entry may change.
-    fn note_changes_by(&mut self, command: &TransactionCommand) {
+    /// Returns the keys of the states that an entry changes if it succeeds.
+    fn keys_committed_by(&self, command: &TransactionCommand) -> BTreeSet<String> {
         let is_commit = matches!(command, TransactionCommand::Commit { .. });
         let own_calls = if is_commit { command.calls() } else { &[] };
         let prepared_calls = self.tables.transactions.calls_committed_by(command);
-        let keys = self.keys_changed_by(own_calls.iter().chain(prepared_calls));
+        self.keys_changed_by(own_calls.iter().chain(prepared_calls))
+    }
+
+    /// Notes the states that an entry may change.
+    fn note_changes_by(&mut self, command: &TransactionCommand) {
+        let keys = self.keys_committed_by(command);
         for key in &keys {
             self.local.spares.forget(key);
         }

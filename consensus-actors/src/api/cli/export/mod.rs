@@ -63,6 +63,9 @@ pub(super) struct Export {
     /// Ends before this key.
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     end: Option<String>,
+    /// Exports the items in the logs of the states, and not the states.
+    #[arg(long, conflicts_with = "from_backup")]
+    log: bool,
     /// Reads this backup instead of a cluster: a file, a directory that `backup restore` has written,
     /// or - for standard input. Only your own program can do that.
     #[arg(long, value_name = "FILE", conflicts_with = "addr")]
@@ -87,7 +90,7 @@ struct Lines<'a> {
 impl Lines<'_> {
     fn write(&mut self, line: &str) -> io::Result<()> {
         self.count += 1;
-        self.ticker.show(format_args!("{} states so far", self.count));
+        self.ticker.show(format_args!("{} lines so far", self.count));
         writeln!(self.out, "{line}").map_err(|error| {
             io::Error::new(error.kind(), format!("the export cannot be written: {error}"))
         })
@@ -162,7 +165,9 @@ fn is_empty_or_export(file: File) -> bool {
     let mut lines = serde_json::Deserializer::from_reader(BufReader::new(file))
         .into_iter::<BTreeMap<String, IgnoredAny>>();
     lines.next().is_none_or(|first| {
-        first.is_ok_and(|fields| fields.keys().filter(|name| *name != "key").eq(["state"]))
+        let Ok(fields) = first else { return false };
+        let names = || fields.keys().filter(|name| *name != "key");
+        names().eq(["state"]) || names().eq(["revision", "time", "value"])
     })
 }
 
@@ -176,7 +181,7 @@ impl Export {
         let write = |out: &mut (dyn Write + Send)| {
             let mut lines = Lines { out: BufWriter::new(out), count: 0, ticker: Ticker::new() };
             let moment = read(&mut lines)?;
-            if let Some(key) = self.key.as_ref().filter(|_| lines.count == 0) {
+            if let Some(key) = self.key.as_ref().filter(|_| lines.count == 0 && !self.log) {
                 return Err(Error::new(Code::OrderRefused, format!("{key:?} has no state")));
             }
             lines.out.flush()?;
@@ -253,15 +258,16 @@ impl Export {
 
     /// Prints to standard error, since the states may be on standard output.
     fn print_summary(&self, Summary { states: count, moment }: Summary) {
+        let counted = if self.log { "items" } else { "states" };
         match (self.target.output, moment) {
-            (Output::Json, None) => warn(json!({ "states": count })),
+            (Output::Json, None) => warn(json!({ counted: count })),
             (Output::Json, Some(Moment { time, messages })) => {
-                warn(json!({ "states": count, "time_ms": time, "messages": messages }));
+                warn(json!({ counted: count, "time_ms": time, "messages": messages }));
             }
             (Output::Table, None) if count == 1 => {}
-            (Output::Table, None) => warn(format_args!("{count} states")),
+            (Output::Table, None) => warn(format_args!("{count} {counted}")),
             (Output::Table, Some(Moment { time, messages })) => warn(format_args!(
-                "{count} states as of {}; messages still on their way: {messages}",
+                "{count} {counted} as of {}; messages still on their way: {messages}",
                 time.map_or_else(|| "the backup".to_owned(), format_time)
             )),
         }

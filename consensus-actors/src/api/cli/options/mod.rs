@@ -66,6 +66,12 @@ pub(super) enum OperatorVerb {
     Delete(Delete),
     /// Lists the keys of a family, optionally by an index, and runs a query on each key's state.
     Scan(Box<super::scan::Scan>),
+    /// Prints the sum and the number of the amounts in a total, also by value.
+    Total(Box<super::total::Total>),
+    /// Prints the log of a state.
+    Log(Box<super::log::Log>),
+    /// Follows the changes of a family, and prints them or passes them to a command.
+    Changes(Box<super::changes::Changes>),
     /// Calls a command exactly once for each line of a file with JSON lines or CSV.
     Import(Box<super::import::Import>),
     /// Writes the states of a group or family as JSON lines, from a cluster or from a backup.

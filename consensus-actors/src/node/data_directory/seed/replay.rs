@@ -273,7 +273,7 @@ fn apply(replica: &mut AnyReplica, entry: &Decided) -> io::Result<()> {
 }
 
 fn check_digest(replica: &AnyReplica, kind: &HostedType, expected: &Report) -> io::Result<()> {
-    let found = kind.report_of(replica.machine(), expected.index, replica.effects().digest());
+    let found = kind.report_of(replica.machine(), expected.index, replica.digest_of_effects());
     // Digests of other types say nothing.
     let differs = found.is_some_and(|found| found.schema == expected.schema && found != *expected);
     if differs {

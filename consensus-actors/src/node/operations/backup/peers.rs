@@ -56,7 +56,7 @@ pub(crate) struct Inventory {
 pub(crate) struct BackupPeers {
     identity: Identity,
     links: Links,
-    pub(crate) pause: Arc<WritePause>,
+    pause: Arc<WritePause>,
     pub(crate) pins: super::copies::Pins,
     /// Each copy of a state on this node holds a clone of this.
     pub(super) local_copies: Arc<()>,

@@ -7,6 +7,7 @@ use consensus_core::{
     GroupId, Index,
     client::Ask,
     codec::Encode,
+    effects::EffectCommand,
     internal::{PulledChanges, StaleRows},
     replica::{AnyReplica, GroupCommand},
     spans::Phase,
@@ -60,9 +61,12 @@ pub(super) async fn clean_all(node: &Shared, task: &Task) -> Result {
         let attempt = async || {
             let Some(group) = node.groups.find(name) else { return Ok(()) };
             let Some(replica) = Replica::of(node, task, &group).await? else { return Ok(()) };
-            if !lock(&task.cleaned).contains_key(&replica.storage) {
+            let earlier = lock(&task.cleaned).get(&replica.storage).copied();
+            let logs_epoch = replica.logs_epoch().await?;
+            if earlier.is_none_or(|earlier| earlier.logs_epoch != logs_epoch) {
                 replica.clean().await?;
-                let cleaned = Cleaned { group: GroupId::named(name), during: task.step.stage };
+                let cleaned =
+                    Cleaned { group: GroupId::named(name), during: task.step.stage, logs_epoch };
                 lock(&task.cleaned).insert(replica.storage, cleaned);
             }
             Ok(())
@@ -131,6 +135,29 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
+    /// Returns the last hand-over of a region with logs or a feed. A merge may bring trimmed items
+    /// from a region that has not been cleaned, so the replica is cleaned again after one.
+    async fn logs_epoch(&self) -> Result<Option<u64>> {
+        let effects = &self.group.kind.state.effects;
+        if self.is_witness() || !(effects.has_log || effects.has_changes) {
+            return Ok(None);
+        }
+        self.catch_up(None).await?;
+        self.read(|replica| replica.ownership().map(|ownership| ownership.epoch)).await
+    }
+
+    /// Has the group remove the items that were trimmed or deleted, also from its feed.
+    async fn erase_logs(&self) -> Result {
+        let history_age = self.history_age();
+        let mut next = self.read(AnyReplica::has_logs).await?.then(Bytes::new);
+        while let Some(from) = next {
+            self.show("removes trimmed and deleted items");
+            let command = Ask::Command(EffectCommand::EraseLogs { history_age, from }.to_request());
+            next = self.group.log.start(command).await.map_err(|error| not_yet(error.message()))?;
+        }
+        Ok(())
+    }
+
     async fn settle_eventual(&self, data: &Inbox) -> Result {
         self.show("waits until all replicas have all changes");
         let began = data.clock.now();
@@ -153,6 +180,7 @@ impl<'a> Replica<'a> {
         // A replica that is newer than the first stage has not settled yet, and an update that
         // converts states may have begun since then.
         self.settle().await?;
+        self.erase_logs().await?;
         let is_on_disk = self.read(AnyReplica::is_on_disk).await?;
         if is_on_disk {
             self.await_upkeep().await?;
@@ -209,10 +237,12 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Returns the age from which this group's events or ended sagas are to be dropped.
+    /// Returns the age from which this group's events, ended sagas or deletions are to be dropped.
     fn history_age(&self) -> Option<Duration> {
         let kind = self.group.kind;
-        self.task.step.scope.history_age.filter(|_| kind.event_type.is_some() || kind.keeps_sagas)
+        let has_history =
+            kind.event_type.is_some() || kind.keeps_sagas || kind.state.effects.has_changes;
+        self.task.step.scope.history_age.filter(|_| has_history)
     }
 
     /// Waits for the rows that a replica on disk deletes or converts in the background.

@@ -60,6 +60,8 @@ pub(super) struct Task {
 pub(super) struct Cleaned {
     pub(super) group: GroupId,
     pub(super) during: ErasureStage,
+    /// The last hand-over before it was cleaned, if it is a region with logs or a feed.
+    pub(super) logs_epoch: Option<u64>,
 }
 
 /// Returns the progress of a step, and begins it if it is new.

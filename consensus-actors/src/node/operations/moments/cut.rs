@@ -178,12 +178,12 @@ fn tell(node: &Shared, nodes: impl IntoIterator<Item = NodeId>, request: MomentR
 
 pub(super) fn pause_here(node: &Shared, id: u64, families: &[String], limit: Duration) {
     for family in families.iter().filter(|family| node.catalog.is_family(family)) {
-        node.backups.peers.pause.begin_for_moment(id, family, limit.min(PAUSE_DEFAULT));
+        node.write_pause.begin_for_moment(id, family, limit.min(PAUSE_DEFAULT));
     }
 }
 
 pub(super) fn resume_here(node: &Shared, id: u64, families: &[String]) {
-    node.backups.peers.pause.end_for_moment(id);
+    node.write_pause.end_for_moment(id);
     // Otherwise the commands that the leaders hold would wait for the next tick.
     for (name, group) in node.groups.all() {
         let was_paused = families.iter().any(|family| family == family_or_own_name(&name));
@@ -263,7 +263,7 @@ impl Search<'_> {
             self.failure = in_doubt(&group.name);
             return Some(FIRST_PAUSE);
         }
-        let pause = &self.node.backups.peers.pause;
+        let pause = &self.node.write_pause;
         let wait = self.selection.0.iter().map(|family| pause.wait_for_moment(family)).max();
         // The families may come to rest by themselves meanwhile.
         wait.filter(|wait| !wait.is_zero()).map(|wait| wait.min(FIRST_PAUSE))

@@ -5,12 +5,13 @@
 //! readable, as a *pin* (`pins.rs`). Reads go to these replicas (`reader.rs`), and wait for no lock.
 //!
 //! Nothing of this is stored. The opening node knows its moments, and tells other nodes about them.
-//! `handle.rs` has the interface for programs.
+//! `handle.rs` has the interface for programs, and `remote.rs` that for clients outside the cluster.
 
 mod cut;
 pub(crate) mod handle;
 mod pins;
 pub(crate) mod reader;
+pub(in crate::node) mod remote;
 
 use std::{
     fmt,
@@ -31,6 +32,7 @@ use self::{
 };
 use crate::{
     base::{
+        duration::bounded,
         error::{Code, Error, Result},
         runtime,
         sync::lock,
@@ -60,15 +62,34 @@ const FINDING_TIME: Duration = Duration::from_secs(5);
 /// What a node keeps for moments.
 pub(in crate::node) struct Moments {
     open: Mutex<SortedMap<u64, OpenMoment>>,
-    /// Each selection is locked while the node looks for its cut, and then has that cut.
-    searches: Mutex<SortedMap<Selection, Weak<tokio::sync::Mutex<Weak<Cut>>>>>,
+    /// Each selection is locked while the node looks for its cut.
+    searches: Mutex<SortedMap<Selection, Weak<tokio::sync::Mutex<FoundCuts>>>>,
     pins: pins::HeldCuts,
     reads: Semaphore,
 }
 
+/// The cuts of one selection that a later caller may share.
+#[derive(Default)]
+struct FoundCuts {
+    last: Weak<Cut>,
+    /// It stays pinned for the callers that accept an old moment.
+    kept: Option<Arc<Cut>>,
+}
+
+/// What a caller asks of a new moment.
+#[derive(Clone, Default)]
+pub(crate) struct Terms {
+    /// The name of the caller. No other one may use the moment.
+    pub(crate) caller: Option<String>,
+    pub(crate) time_limit: Option<Duration>,
+    /// How long before the call the instant may lie.
+    pub(crate) age_max: Duration,
+    /// For how long a new cut is kept for such callers.
+    pub(crate) kept_for: Duration,
+}
+
 struct OpenMoment {
     cut: Arc<Cut>,
-    /// The name of the caller that has opened it. No other one may use it.
     caller: Option<String>,
     used_at: Instant,
 }
@@ -128,21 +149,15 @@ fn unknown() -> Error {
     )
 }
 
-/// Opens a moment of these families or keyspaces. Its instant lies within this call.
-pub(crate) async fn open(
-    node: &Arc<Shared>,
-    names: &[String],
-    caller: Option<String>,
-    time_limit: Option<Duration>,
-) -> Result<Reader> {
+/// Opens a moment of these families or keyspaces.
+pub(crate) async fn open(node: &Arc<Shared>, names: &[String], terms: Terms) -> Result<Reader> {
     node.check_membership()?;
     let selection = Selection::of(node, names)?;
-    let time_limit = time_limit.map_or(OPENING_TIME, crate::base::duration::bounded);
     let (answer, answered) = oneshot::channel();
     let opener = Arc::clone(node);
     // The caller's thread may have no timers.
     node.thread.start_task(move || async move {
-        let opened = open_here(&opener, selection, caller, Instant::now() + time_limit).await;
+        let opened = open_here(&opener, selection, terms).await;
         if let Err(Ok(abandoned)) = answer.send(opened) {
             close_here(&opener, abandoned.id);
         }
@@ -150,13 +165,8 @@ pub(crate) async fn open(
     answered.await.unwrap_or_else(|_| Err(Error::stopping(Outcome::NotApplied)))
 }
 
-async fn open_here(
-    node: &Arc<Shared>,
-    selection: Selection,
-    caller: Option<String>,
-    deadline: Instant,
-) -> Result<Reader> {
-    let cut = share_or_find_cut(node, selection, deadline).await?;
+async fn open_here(node: &Arc<Shared>, selection: Selection, terms: Terms) -> Result<Reader> {
+    let cut = share_or_find_cut(node, selection, &terms).await?;
     let id = MomentId { opener: node.id, number: node.surroundings.platform.random()? };
     let reader = Reader::new(node, id, &cut.description);
     let mut open = lock(&node.moments.open);
@@ -165,18 +175,19 @@ async fn open_here(
             format!("this node has {MOMENTS_MAX} open moments; close each after its reads");
         return Err(Error::new(Code::Busy, message));
     }
-    open.insert(id.number, OpenMoment { cut, caller, used_at: Instant::now() });
+    open.insert(id.number, OpenMoment { cut, caller: terms.caller, used_at: Instant::now() });
     Ok(reader)
 }
 
 /// Lets the callers that want the same families take turns. One that has waited takes the cut of
-/// its predecessor, if that is not older than its own call.
+/// its predecessor, if that is not too old for it.
 async fn share_or_find_cut(
     node: &Arc<Shared>,
     selection: Selection,
-    deadline: Instant,
+    terms: &Terms,
 ) -> Result<Arc<Cut>> {
     let called_at = Instant::now();
+    let deadline = called_at + terms.time_limit.map_or(OPENING_TIME, bounded);
     let search = {
         let mut searches = lock(&node.moments.searches);
         searches.retain(|_, search| search.strong_count() > 0);
@@ -184,14 +195,27 @@ async fn share_or_find_cut(
         searches.insert(selection.clone(), Arc::downgrade(&search));
         search
     };
-    let mut last_cut = timeout_at(deadline, search.lock()).await.map_err(|_| cut::too_busy())?;
-    if let Some(cut) = last_cut.upgrade().filter(|cut| cut.not_before > called_at) {
+    let mut found = timeout_at(deadline, search.lock()).await.map_err(|_| cut::too_busy())?;
+    let is_new_enough = |cut: &Arc<Cut>| cut.not_before + terms.age_max.min(IDLE_MAX) > called_at;
+    if let Some(cut) =
+        found.kept.clone().into_iter().chain(found.last.upgrade()).find(is_new_enough)
+    {
         return Ok(cut);
     }
     let cut = Arc::new(cut::find(node, &selection, deadline).await?);
-    *last_cut = Arc::downgrade(&cut);
+    found.last = Arc::downgrade(&cut);
     runtime::spawn(keep_while_used(Arc::downgrade(node), Arc::downgrade(&cut)));
+    if !terms.kept_for.is_zero() {
+        found.kept = Some(Arc::clone(&cut));
+        runtime::spawn(release_kept(Arc::clone(&search), cut.description.cut, terms.kept_for));
+    }
     Ok(cut)
+}
+
+/// Ends the keeping of a cut after some time, unless a later one has taken its place.
+async fn release_kept(search: Arc<tokio::sync::Mutex<FoundCuts>>, cut: u64, after: Duration) {
+    sleep(after.min(IDLE_MAX)).await;
+    search.lock().await.kept.take_if(|kept| kept.description.cut == cut);
 }
 
 /// Renews the pins of a cut, and ends the moments that are no longer read.

@@ -106,8 +106,11 @@ pub(super) async fn pin(
     cut: u64,
     wanted: Vec<GroupAtCut>,
 ) -> Result<u64, Obstacle> {
-    let find = |at_cut: &GroupAtCut| node.groups.find(&at_cut.name).filter(|it| it.kind.has_keys);
-    let groups: Vec<_> = wanted.iter().map(find).collect::<Option<_>>().ok_or(Obstacle::Changed)?;
+    let mut groups = Vec::new();
+    for at_cut in &wanted {
+        let group = node.groups.find(&at_cut.name);
+        groups.push(group.filter(|group| group.kind.has_keys).ok_or(Obstacle::Changed)?);
+    }
     {
         let mut held = lock(&node.moments.pins.0);
         if held.len() >= CUTS_MAX || held.contains_key(&cut) {

@@ -10,8 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    NodeId, Outcome, WallTime, client::Ask, effects::EffectQuery, replica::GroupCommand,
-    sorted::SortedMap,
+    NodeId, Outcome, WallTime, client::Ask, internal::is_read_of_moment, sorted::SortedMap,
 };
 use tokio::time::{sleep, timeout};
 
@@ -38,7 +37,7 @@ use crate::{
 };
 
 /// The deadline of a read that has none of its own.
-const READING_TIME: Duration = Duration::from_secs(10);
+pub(super) const READING_TIME: Duration = Duration::from_secs(10);
 
 /// After so long without an answer, a read is sent to its peer again.
 const REPEAT_AFTER: Duration = Duration::from_secs(3);
@@ -46,18 +45,18 @@ const REPEAT_AFTER: Duration = Duration::from_secs(3);
 /// The pause before a read is repeated whose connection was replaced.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
-/// A moment, as one node reads it.
+/// A moment, as one node or one remote client reads it.
 pub(crate) struct Reader {
     pub(crate) id: MomentId,
-    pub(crate) time: WallTime,
-    /// The number of messages that were not yet acknowledged.
-    pub(crate) messages: u64,
+    pub(super) description: Arc<Description>,
     /// The receiver for each group with which a family was founded.
     roots: SortedMap<String, Arc<dyn CallSink>>,
+    /// In a remote client: the addresses of its cluster.
+    addresses: Option<Vec<String>>,
 }
 
 /// Takes the reads of one group.
-struct PinSink {
+pub(super) struct PinSink {
     node: Weak<Shared>,
     cut: u64,
     group: String,
@@ -71,17 +70,22 @@ struct OutsideSink(String);
 impl Reader {
     /// Must be called on a thread with a runtime, which the routers use.
     pub(super) fn new(node: &Arc<Shared>, id: MomentId, description: &Arc<Description>) -> Self {
-        let sink_of = {
-            let node = Arc::downgrade(node);
-            let description = Arc::clone(description);
-            move |group: &str| {
-                let holder = *description.holders.get(group)?;
-                let Description { cut, .. } = *description;
-                let sink =
-                    PinSink { node: node.clone(), cut, group: group.into(), holder, moment: id };
-                Some(Arc::new(sink) as Arc<dyn CallSink>)
-            }
+        let node = Arc::downgrade(node);
+        let of_cut = Arc::clone(description);
+        let sink_of = move |group: &str| {
+            let sink = PinSink::new(node.clone(), id, &of_cut, group)?;
+            Some(Arc::new(sink) as Arc<dyn CallSink>)
         };
+        Self::with_sinks(id, description, None, sink_of)
+    }
+
+    /// Does the same with any receivers for the groups of the cut.
+    pub(super) fn with_sinks(
+        id: MomentId,
+        description: &Arc<Description>,
+        addresses: Option<Vec<String>>,
+        sink_of: impl Fn(&str) -> Option<Arc<dyn CallSink>> + Clone + Send + Sync + 'static,
+    ) -> Self {
         let mut roots = SortedMap::new();
         for (name, routes) in &description.roots {
             // A root that has given all its keys away gets no reads.
@@ -96,7 +100,16 @@ impl Reader {
             }
             roots.insert(name.clone(), root);
         }
-        Self { id, time: description.time, messages: description.messages, roots }
+        Self { id, description: Arc::clone(description), roots, addresses }
+    }
+
+    pub(crate) fn time(&self) -> WallTime {
+        self.description.time
+    }
+
+    /// Returns the number of messages that were not yet acknowledged.
+    pub(crate) fn messages(&self) -> u64 {
+        self.description.messages
     }
 
     /// Returns the receiver that answers in this moment what `present` answers now.
@@ -104,7 +117,9 @@ impl Reader {
         let name = present.name();
         let outside = || Arc::new(OutsideSink(name.to_owned())) as Arc<dyn CallSink>;
         // The family of a remote client may be that of another cluster.
-        let root = self.roots.get(name).filter(|_| present.remote().is_none());
+        let root = self.roots.get(name).filter(|_| {
+            present.remote().map(|remote| &remote.addresses) == self.addresses.as_ref()
+        });
         let group = root.cloned().unwrap_or_else(outside);
         match present.table() {
             Some(table) => Arc::new(TableSink { group, table }),
@@ -118,13 +133,9 @@ impl CallSink for PinSink {
         let Some(node) = self.node.upgrade() else {
             return call.refuse(Error::stopping(Outcome::NotApplied));
         };
-        let query = match &call.ask {
-            Ask::Query { query, .. } if is_read_of_states(query) => query.clone(),
-            Ask::Query { .. } | Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_) => {
-                let message =
-                    "a moment has only queries, scans and lookups; call the family itself";
-                return call.refuse(Error::new(Code::InvalidArgument, message));
-            }
+        let query = match query_in(&call.ask) {
+            Ok(query) => query,
+            Err(error) => return call.refuse(error),
         };
         let time_limit = call.deadline.unwrap_or(READING_TIME);
         node.thread.clone().start_task(move || async move {
@@ -139,17 +150,28 @@ impl CallSink for PinSink {
     }
 }
 
-fn is_read_of_states(query: &[u8]) -> bool {
-    match EffectQuery::in_request(query) {
-        Some(EffectQuery::Within(_, inner)) => {
-            EffectQuery::in_request(&inner).is_some_and(|inner| inner.lists_keys())
+/// Returns the query of a call, unless a moment cannot answer it.
+pub(super) fn query_in(ask: &Ask) -> Result<Bytes> {
+    match ask {
+        Ask::Query { query, .. } if is_read_of_moment(query) => Ok(query.clone()),
+        Ask::Query { .. } | Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_) => {
+            let message = "a moment only reads states, logs and totals; call the family itself";
+            Err(Error::new(Code::InvalidArgument, message))
         }
-        Some(listing) => listing.lists_keys(),
-        None => !GroupCommand::is_encoded_in(query),
     }
 }
 
 impl PinSink {
+    pub(super) fn new(
+        node: Weak<Shared>,
+        moment: MomentId,
+        of_cut: &Description,
+        group: &str,
+    ) -> Option<Self> {
+        let holder = *of_cut.holders.get(group)?;
+        Some(Self { node, cut: of_cut.cut, group: group.into(), holder, moment })
+    }
+
     async fn read(&self, node: &Shared, query: Bytes) -> Result<Bytes> {
         let Self { cut, holder, moment, .. } = *self;
         // Another moment may share the cut, and keep its pins after this one has ended.

@@ -57,8 +57,12 @@ impl NodeCalls {
             request,
             NodeRequest::Transaction { .. } | NodeRequest::ScopedTransaction { .. }
         );
-        let is_for_routes =
-            matches!(request, NodeRequest::Routes(_) | NodeRequest::RoutesNear { .. });
+        let needs_no_leader = matches!(
+            request,
+            NodeRequest::Routes(_)
+                | NodeRequest::RoutesNear { .. }
+                | NodeRequest::ReadMoment { .. }
+        );
         self.started += 1;
         self.calls.insert(
             FIRST + self.started,
@@ -66,7 +70,7 @@ impl NodeCalls {
                 call,
                 deadline,
                 is_transaction,
-                needs_leader: !is_for_routes,
+                needs_leader: !needs_no_leader,
                 outcome: Outcome::NotApplied,
             },
         );
@@ -103,7 +107,7 @@ impl NodeCalls {
         let older = |_| {
             Error::new(
                 Code::NotYet,
-                "the node has no streams and transactions for remote clients; update it",
+                "the node's release does not take this request from remote clients; update it",
             )
         };
         let answer = match result

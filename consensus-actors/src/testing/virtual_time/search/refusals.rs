@@ -55,7 +55,7 @@ struct Refusals<'a> {
 impl Refusals<'_> {
     /// The caller has a later release, in which the definition of an index has changed.
     async fn check_other_index_version(&self, accounts: &Family<Account>) {
-        let changed = Definition { name: "length", version: 2, is_multi_valued: false, code: 0 };
+        let changed = Definition { version: 2, ..Definition::plain("length") };
         let lookup = async || Lookup::<Account, u64>::new(accounts, changed).keys().await;
         self.refused("a lookup in another version of an index", Code::NotYet, lookup).await;
     }

@@ -155,7 +155,7 @@ impl StoredStates {
         }
     }
 
-    pub(super) fn check_reads(&self) -> io::Result<()> {
+    pub(in crate::state::replica) fn check_reads(&self) -> io::Result<()> {
         self.table.rows().failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
     }
 }

@@ -2,7 +2,7 @@
 //! such as sessions, transactions, events and messages.
 //!
 //! ```text
-//! head   a snapshot up to its states, without idempotency keys and timers | `Summaries`
+//! head   a snapshot up to its states, without idempotency keys, timers and logs | `Summaries`
 //! ```
 
 use std::{borrow::Cow, io, mem, sync::Arc};
@@ -16,6 +16,7 @@ use crate::{
     state::{
         effects::{TimerHead, Timers},
         index::IndexHead,
+        logs::{LogHead, Logs},
         replica::{
             AnyReplica, AnyState, Program, Replica, RestoreError, StateType,
             keys::{KeyHead, Keys},
@@ -32,6 +33,9 @@ struct Summaries {
     indexes: IndexHead,
     keys: KeyHead,
     timers: TimerHead,
+    /// Release 0.1.4 could not read it.
+    #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
+    logs: LogHead,
 }
 
 impl StateType {
@@ -49,6 +53,7 @@ impl StateType {
             indexes: IndexHead::default(),
             keys: KeyHead::default(),
             timers: TimerHead::default(),
+            logs: LogHead::default(),
         };
         self.replica(group).with_rows(rows, summaries)
     }
@@ -105,12 +110,13 @@ impl AnyReplica {
     }
 
     fn with_rows(&self, rows: &Arc<dyn Rows>, summaries: Summaries) -> Box<Self> {
-        let Summaries { states, indexes, keys, timers } = summaries;
+        let Summaries { states, indexes, keys, timers, logs } = summaries;
         let states = StoredStates::open(self.state_type, rows, states, indexes);
         let mut replica = Box::new(states).into_replica(self.copy_without_state());
         replica.is_on_disk = true;
         replica.tables.keys = Keys::on_disk(rows, keys);
         replica.tables.effects.timers = Timers::on_disk(rows, timers);
+        replica.tables.logs = Logs::on_disk(rows, logs);
         replica.update_use_of_pieces();
         replica.update_kept_fields();
         replica
@@ -118,7 +124,7 @@ impl AnyReplica {
 }
 
 impl<S: AnyState + ?Sized> Replica<S> {
-    /// Returns whether states, idempotency keys, timers and indexes are in rows.
+    /// Returns whether states, idempotency keys, timers, logs and indexes are in rows.
     #[inline]
     pub fn is_on_disk(&self) -> bool {
         self.is_on_disk
@@ -145,15 +151,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
             indexes: states.indexes.head(),
             keys: self.tables.keys.head(),
             timers: self.tables.effects.timers.head(),
+            logs: self.tables.logs.head(),
         };
 
-        // Keys and timers have rows of their own, so they are set aside while the rest is written.
+        // These have rows of their own, so they are set aside while the rest is written.
         let keys = mem::take(&mut self.tables.keys);
         let timers = mem::take(&mut self.tables.effects.timers);
+        let logs = mem::take(&mut self.tables.logs);
         let mut head = Vec::new();
         let written = self.write_up_to_state(&mut head);
         self.tables.keys = keys;
         self.tables.effects.timers = timers;
+        self.tables.logs = logs;
         written?;
         head.extend_from_slice(&to_compact(&summaries));
 

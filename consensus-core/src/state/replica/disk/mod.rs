@@ -44,7 +44,7 @@ use crate::{
         time::WallTime,
     },
     state::{
-        index::{IndexHead, IndexedStates, Indexes, StoredIndexes, Values},
+        index::{Definition, IndexHead, IndexedStates, Indexes, StoredIndexes, Values, Visitor},
         parts::Key,
         request::split_key,
         rows::{Order, RowLimits, RowTable, Rows, TableId, key_text},
@@ -574,12 +574,14 @@ impl IndexedStates for StoredStates {
         &self.indexes.indexes
     }
 
-    fn build_indexes(&self) -> Indexes {
-        Indexes::build(&self.indexes().definitions(), &|visit| {
-            for key in self.stored_keys("") {
-                self.with_state(&key, |family| visit(&key, &index_values(&key, family)));
-            }
-        })
+    fn definitions(&self) -> Vec<Definition> {
+        self.indexes().definitions()
+    }
+
+    fn for_each_state(&self, visit: Visitor<'_>) {
+        for key in self.stored_keys("") {
+            self.with_state(&key, |family| visit(&key, &index_values(&key, family)));
+        }
     }
 
     fn add_values(&self, key: &str, index: &str, values: &mut Values) {

@@ -2,6 +2,7 @@
 //! must be atomic and strictly serializable (`history.rs`), and so must the reads of moments.
 
 pub(super) mod history;
+mod mirror;
 mod moments;
 pub(super) mod program;
 mod scenarios;
@@ -11,7 +12,10 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 use consensus_actors::{Code, Keyspace, Outcome, Result};
 use tokio::{task::JoinHandle, time::sleep};
 
-use self::program::{SHOPS, Shop, TILLS, TillClient};
+use self::{
+    mirror::Mirror,
+    program::{SHOPS, Shop, TILLS, TillClient},
+};
 use super::{
     model::Key,
     rest::served,
@@ -162,7 +166,7 @@ async fn operate(service: &Service, operation: Operation, random: &mut Random) {
 }
 
 /// Starts callers that work until `must_stop` is set, an operator who splits regions, and a reader of
-/// moments.
+/// moments and feeds.
 pub(super) fn start_callers(
     service: &Rc<Service>,
     must_stop: &Rc<Cell<bool>>,
@@ -173,12 +177,15 @@ pub(super) fn start_callers(
         let must_stop = Rc::clone(must_stop);
         let mut random = random.fork();
         spawn(async move {
+            let mut mirror = Mirror::new(!service.plan.work.is_empty());
             while !must_stop.get() {
                 if number == 0 && random.chance(30) {
                     split(&service, &mut random);
                 }
                 if number == 1 && random.chance(200) {
-                    moments::read_moment(&service, &mut random).await;
+                    moments::read_moment(&service, &mut mirror, &mut random).await;
+                } else if number == 1 && random.chance(300) {
+                    moments::follow(&service, &mut mirror, &mut random).await;
                 }
                 operate(&service, Operation::draw(&mut random), &mut random).await;
                 sleep(Duration::from_millis(random.pick(&[1, 1, 20, 400]))).await;
@@ -217,4 +224,13 @@ pub(super) async fn check(service: &Service) {
         notes.extend(tills_of(partition).into_iter().zip(lists));
     }
     service.tills.borrow_mut().check(&notes);
+
+    let by_key =
+        notes.into_iter().map(|(till, notes)| (format!("{}/{}", till.family, till.number), notes));
+    let by_key = BTreeMap::from_iter(by_key);
+    let copy_all = async || {
+        let (shops, by_key) = (host.shops(), by_key.clone());
+        host.ask(async move |_| Mirror::new(true).check(&shops, &by_key).await).await
+    };
+    served("the feeds of the keyspace", copy_all).await;
 }

@@ -3,17 +3,21 @@
 //! The lengths of all tills count as one read in the history. So a moment must have a place in the
 //! serial order within the call that has opened it, although its reads come later.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use consensus_actors::{Code, Keyspace, Node, Result};
+use consensus_actors::{Code, Keyspace, Node, Result, Total, effects::HasLog as _};
 use tokio::time::sleep;
 
-use super::{PARTITIONS, program::Shop, till, tills_of};
+use super::{PARTITIONS, mirror::Mirror, program::Shop, till, tills_of};
 use crate::testing::virtual_time::{random::Random, search::service::Service};
 
 /// Opens a moment on some node, lets the keyspace change, and then reads the moment in all ways.
 /// Returns whether that has succeeded.
-pub(super) async fn read_moment(service: &Service, random: &mut Random) -> bool {
+pub(super) async fn read_moment(
+    service: &Service,
+    mirror: &mut Mirror,
+    random: &mut Random,
+) -> bool {
     let Some(host) = service.any_host(random) else { return false };
     let id = service.tills.borrow_mut().begin(&[]);
     let shops = host.shops();
@@ -24,8 +28,14 @@ pub(super) async fn read_moment(service: &Service, random: &mut Random) -> bool 
 
     sleep(Duration::from_millis(random.pick(&[1, 50, 1_500]))).await;
     let shops = host.shops();
-    match host.process.run(async move { read_in_all_ways(&shops.as_of(&moment)).await }).await {
-        Some(Ok(lengths)) => {
+    let mut reader = mirror.clone();
+    let read = async move {
+        let lengths = read_in_all_ways(&shops.as_of(&moment), &mut reader).await?;
+        Result::<_>::Ok((lengths, reader))
+    };
+    match host.process.run(read).await {
+        Some(Ok((lengths, reader))) => {
+            *mirror = reader;
             let tills = Vec::from_iter(PARTITIONS.into_iter().flat_map(tills_of));
             service.tills.borrow_mut().read_before(id, last_begun, &tills, &lengths);
             service.machines.count("moment");
@@ -43,8 +53,10 @@ pub(super) async fn read_moment(service: &Service, random: &mut Random) -> bool 
     }
 }
 
-/// Returns the length of each till, on which queries, scans and lookups must agree.
-async fn read_in_all_ways(shops: &Keyspace<Shop>) -> Result<Vec<u64>> {
+/// Returns the length of each till, on which queries, scans, lookups, logs, totals and the feed must
+/// agree.
+async fn read_in_all_ways(shops: &Keyspace<Shop>, mirror: &mut Mirror) -> Result<Vec<u64>> {
+    let mut notes_by_key = BTreeMap::new();
     let mut lengths = Vec::new();
     let mut used_tills = Vec::new();
     for partition in PARTITIONS {
@@ -56,6 +68,7 @@ async fn read_in_all_ways(shops: &Keyspace<Shop>) -> Result<Vec<u64>> {
             used_tills.extend(
                 notes.last().map(|last| (*last, format!("{partition}/{}", key.number), length)),
             );
+            notes_by_key.insert(format!("{partition}/{}", key.number), notes);
         }
         let prefix = format!("{partition}/");
         let scanned = shops.slips.scan().prefix(&prefix).query(|slip| slip.positions()).await?;
@@ -71,5 +84,39 @@ async fn read_in_all_ways(shops: &Keyspace<Shop>) -> Result<Vec<u64>> {
     let found = shops.tills.by_last().keys().await?.items;
     assert_eq!(found, by_last, "a lookup in a moment differs from its queries");
     assert_eq!(shops.tills.by_last().count().await?, by_last.len() as u64);
+    check_logs_and_totals(shops, &notes_by_key).await?;
+    mirror.check(shops, &notes_by_key).await?;
     Ok(lengths)
+}
+
+async fn check_logs_and_totals(
+    shops: &Keyspace<Shop>,
+    notes: &BTreeMap<String, Vec<u64>>,
+) -> Result {
+    let mut totals = BTreeMap::<bool, Total>::new();
+    for (key, notes) in notes.iter().filter(|(_, notes)| !notes.is_empty()) {
+        *totals.entry(notes.len() % 2 == 1).or_default() +=
+            Total { count: 1, sum: notes.len() as i128 };
+        let latest = shops.tills.at(key).log().descending().limit(40).await?.items;
+        let latest = Vec::from_iter(latest.iter().map(|item| item.value));
+        assert_eq!(
+            latest,
+            Vec::from_iter(notes.iter().rev().take(40).copied()),
+            "the log of {key} differs"
+        );
+    }
+    let by_value = shops.tills.total_lengths().by_value().await?.items;
+    assert_eq!(by_value, Vec::from_iter(totals), "a total differs from the states of its moment");
+    Ok(())
+}
+
+/// Reads a short page of the present feeds on some node, so that later pages go on from any place.
+pub(super) async fn follow(service: &Service, mirror: &mut Mirror, random: &mut Random) {
+    let Some(host) = service.any_host(random) else { return };
+    let shops = host.shops();
+    let mut reader = mirror.clone();
+    let read = async move { reader.read_short_page(&shops).await.map(|_| reader) };
+    if let Some(Ok(reader)) = host.process.run(read).await {
+        *mirror = reader;
+    }
 }

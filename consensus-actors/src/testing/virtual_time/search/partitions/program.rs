@@ -10,7 +10,7 @@ pub(super) const SHOPS: &str = "shops";
 pub(super) const TILLS: usize = 2;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String)]
+#[replica(keyed = String, log = u64, changes)]
 pub(in super::super) struct Till {
     notes: Vec<u64>,
 }
@@ -19,7 +19,8 @@ pub(in super::super) struct Till {
 impl Till {
     /// Returns the position of the note, from 1.
     #[command(tx)]
-    fn note(&mut self, id: u64) -> u64 {
+    fn note(&mut self, id: u64, cx: &mut Cx<Self>) -> u64 {
+        cx.append(id);
         self.notes.push(id);
         self.notes.len() as u64
     }
@@ -34,11 +35,17 @@ impl Till {
     fn last(&self) -> Option<u64> {
         self.notes.last().copied()
     }
+
+    /// The lengths, by whether they are odd. So each note moves an amount to another value.
+    #[total]
+    fn lengths(&self) -> (bool, u64) {
+        (self.notes.len() % 2 == 1, self.length())
+    }
 }
 
 /// What the last sale of a partition has left. Its key is the id of that sale.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String)]
+#[replica(keyed = String, changes)]
 pub(in super::super) struct Slip {
     positions: [u64; TILLS],
 }
@@ -70,8 +77,10 @@ impl Shop {
         id: u64,
         is_refused: bool,
         #[arg(replies)] earlier: Vec<u64>,
+        cx: &mut Cx<Self>,
     ) -> Result<Vec<u64>, ()> {
-        let positions = std::array::from_fn(|till| self.tills.get_mut(till).note(id));
+        let positions =
+            std::array::from_fn(|till| self.tills.with(till, cx, |till, cx| till.note(id, cx)));
         for former in self.slips.scan().keys() {
             self.slips.delete(former);
         }

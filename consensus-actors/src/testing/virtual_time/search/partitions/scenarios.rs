@@ -5,7 +5,9 @@ use std::time::Duration;
 use consensus_core::replica::Mutant;
 use tokio::time::sleep;
 
-use super::{Operation, PARTITIONS, moments::read_moment, program::SHOPS, tills_of};
+use super::{
+    Operation, PARTITIONS, mirror::Mirror, moments::read_moment, program::SHOPS, tills_of,
+};
 use crate::{
     base::known_bugs::KnownBug,
     config::sharding::Sharding,
@@ -86,7 +88,10 @@ fn read_moment_after_crash_of_coordinator() {
             noted = note() => panic!("the transaction has ended: {noted:?}"),
         }
         sleep(Duration::from_millis(50)).await;
-        assert!(read_moment(&service, &mut random).await, "no moment was read");
+        assert!(
+            read_moment(&service, &mut Mirror::new(false), &mut random).await,
+            "no moment was read"
+        );
         service.bring_back(coordinator.id).await;
         super::check(&service).await;
     });

@@ -1,18 +1,24 @@
 //! `GET /openapi.json`: the routes, and each group's commands and queries, in OpenAPI 3.1.
 
+mod own_routes;
+mod reads;
+
 use std::collections::BTreeSet;
 
 use actix_web::{HttpResponse, web};
 use consensus_core::{Operation, scan::PAGE_KEYS_MAX, sorted::SortedMap};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     Request,
     levels::SESSION_TOKEN,
-    lookup, moments,
+    lookup, moments, read_parameters,
     routes::{ROUTES, RouteInfo},
     scan::has_argument_order,
+    typed_routes::RouteDescription,
+    user_routes::described_routes,
 };
 use crate::{
     base::error::{Error, Result},
@@ -23,9 +29,21 @@ use crate::{
 };
 
 pub(super) async fn openapi(request: Request) -> Result<HttpResponse> {
-    let Request { node, .. } = request;
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Parameters {
+        only: Option<Only>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    enum Only {
+        Routes,
+    }
+    let Request { node, http, .. } = request;
+    let Parameters { only } = read_parameters(&http, "?only=routes")?;
+    let own_routes = described_routes(&node);
     // Tracing a type runs the application's `Deserialize`, which may be slow or panic.
-    let document = web::block(move || describe_node(&node)).await;
+    let document = web::block(move || describe_node(&node, &own_routes, only.is_none())).await;
     let message = "the `Deserialize` of an argument or a reply has panicked; see the node's log";
     Ok(HttpResponse::Ok().json(document.map_err(|_| Error::application(message))?))
 }
@@ -38,32 +56,16 @@ struct Document {
     replies: Schemas,
 }
 
-fn describe_node(node: &Shared) -> Value {
+fn describe_node(node: &Shared, own_routes: &[RouteDescription], has_framework: bool) -> Value {
     let mut document = Document {
         arguments: Schemas::new("Input"),
         replies: Schemas::new("Output"),
         ..Document::default()
     };
-    // Calls get a path of their own for each group and operation.
-    for route in ROUTES
-        .iter()
-        .filter(|route| !route.path.contains("/commands/") && !route.path.contains("/queries/"))
-    {
-        document.add(route.method, route.path, route.name.to_owned(), describe_route(route));
+    if has_framework {
+        document.add_framework(node);
     }
-    let groups = node.groups.all();
-    let by_name =
-        groups.iter().filter(|(_, group)| !group.kind.keeps_sagas).map(|(name, group)| {
-            (family_of(name).filter(|family| node.catalog.is_family(family)).unwrap_or(name), group)
-        });
-    for (name, group) in by_name.collect::<SortedMap<_, _>>() {
-        if !group.kind.is_keyspace() {
-            document.add_group(name, node.catalog.is_family(name), group);
-        }
-        for view in &group.views {
-            document.add_group(view.public_name(), true, view);
-        }
-    }
+    own_routes.iter().for_each(|route| document.add_own_route(route));
     let mut schemas = document.arguments.components;
     schemas.extend(document.replies.components);
     let outcome = json!({ "type": "string", "enum": ["applied", "not_applied", "unknown"] });
@@ -86,6 +88,32 @@ fn describe_node(node: &Shared) -> Value {
 }
 
 impl Document {
+    fn add_framework(&mut self, node: &Shared) {
+        // Calls get a path of their own for each group and operation.
+        for route in ROUTES
+            .iter()
+            .filter(|route| !route.path.contains("/commands/") && !route.path.contains("/queries/"))
+        {
+            self.add(route.method, route.path, route.name.to_owned(), describe_route(route));
+        }
+        let groups = node.groups.all();
+        let by_name =
+            groups.iter().filter(|(_, group)| !group.kind.keeps_sagas).map(|(name, group)| {
+                (
+                    family_of(name).filter(|family| node.catalog.is_family(family)).unwrap_or(name),
+                    group,
+                )
+            });
+        for (name, group) in by_name.collect::<SortedMap<_, _>>() {
+            if !group.kind.is_keyspace() {
+                self.add_group(name, node.catalog.is_family(name), group);
+            }
+            for view in &group.views {
+                self.add_group(view.public_name(), true, view);
+            }
+        }
+    }
+
     fn add(&mut self, method: &str, path: &str, mut id: String, mut operation: Value) {
         while !self.ids.insert(id.clone()) {
             id.push('2');
@@ -95,11 +123,14 @@ impl Document {
             "description": "An error. `outcome` says whether a command was applied.",
             "content": content("application/problem+json", json!({ "$ref": PROBLEM })),
         });
-        let in_path =
-            path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+        let in_path = path.split('{').filter_map(|rest| Some(rest.split_once('}')?.0));
         let parameters =
             operation["parameters"].as_array_mut().expect("each operation has the list");
-        parameters.extend(in_path.map(|name| parameter(name, "path")));
+        for name in in_path {
+            if !parameters.iter().any(|known| known["name"] == name && known["in"] == "path") {
+                parameters.push(parameter(name, "path"));
+            }
+        }
         self.paths.entry(path.to_owned()).or_default().insert(method.to_lowercase(), operation);
     }
 
@@ -112,7 +143,15 @@ impl Document {
         let key = if is_family { "/keys/{key}" } else { "" };
         let has_states = group.table() != Some("");
         let mut listings = Vec::from_iter(has_states.then(|| Listing::of_scan(name)));
-        listings.extend(group.kind.offered_indexes().map(|index| self.add_index(name, index)));
+        for index in group.kind.offered_indexes() {
+            if index.definition.is_total {
+                self.add_total(name, index);
+            } else {
+                listings.push(self.add_index(name, index));
+            }
+        }
+        let item = group.kind.log_type.map(|log| self.replies.of_events(log));
+        item.iter().for_each(|item| self.add_log(name, item));
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {
@@ -143,6 +182,9 @@ impl Document {
                     add_header(&mut described, moments::HEADER);
                     for listing in &listings {
                         self.add_scan(listing, operation, &described);
+                    }
+                    if group.kind.state.effects.has_changes {
+                        self.add_feed(name, operation, &described, item.as_ref());
                     }
                 }
                 self.add(method, &path, format!("{name}_{}", operation.name), described);
@@ -201,16 +243,8 @@ impl Document {
         if !listing.is_lookup && has_argument_order(query) {
             of_listing.retain(|parameter| parameter["name"] != "order");
         }
-        let mut parameters = of_listing.clone();
-        let of_call = call["parameters"].as_array().into_iter().flatten();
-        for mut argument in of_call.filter(|parameter| parameter["in"] == "query").cloned() {
-            let name = argument["name"].as_str().unwrap_or_default();
-            if of_listing.iter().any(|taken| taken["name"] == name) {
-                argument["name"] = format!("arg.{name}").into();
-            }
-            parameters.push(argument);
-        }
-        let reply = &call["responses"]["200"]["content"][JSON]["schema"]["properties"]["reply"];
+        let parameters = with_arguments(of_listing, call);
+        let reply = reply_of(call);
         let mut scan =
             json!({ "description": query.doc, "tags": call["tags"], "parameters": parameters });
         scan["responses"]["200"] = json!({ "description": "A page.", "content": content(JSON, page_of_keys(Some(reply))) });
@@ -268,15 +302,7 @@ impl Document {
             described["requestBody"] =
                 json!({ "required": true, "content": content(JSON, arguments) });
         } else {
-            for (name, schema) in arguments["properties"].as_object().into_iter().flatten() {
-                let mut argument = parameter(name, "query");
-                argument["required"] = arguments["required"]
-                    .as_array()
-                    .is_some_and(|all| all.iter().any(|required| required == name))
-                    .into();
-                argument["schema"] = in_url(schema);
-                parameters.push(argument);
-            }
+            parameters.extend(query_parameters(&arguments));
         }
         described["parameters"] = parameters.into();
         described
@@ -304,6 +330,35 @@ impl Listing {
             is_lookup: false,
         }
     }
+}
+
+/// Adds the arguments of a query to the parameters of a listing that runs it on each key.
+fn with_arguments(of_listing: Vec<Value>, call: &Value) -> Vec<Value> {
+    let mut parameters = of_listing.clone();
+    let of_call = call["parameters"].as_array().into_iter().flatten();
+    for mut argument in of_call.filter(|parameter| parameter["in"] == "query").cloned() {
+        let name = argument["name"].as_str().unwrap_or_default();
+        if of_listing.iter().any(|taken| taken["name"] == name) {
+            argument["name"] = format!("arg.{name}").into();
+        }
+        parameters.push(argument);
+    }
+    parameters
+}
+
+fn reply_of(call: &Value) -> &Value {
+    &call["responses"]["200"]["content"][JSON]["schema"]["properties"]["reply"]
+}
+
+/// Returns a parameter in the URL for each property of an object.
+fn query_parameters(object: &Value) -> Vec<Value> {
+    let required = object["required"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let properties = object["properties"].as_object().into_iter().flatten();
+    let describe = |(name, schema): (&String, &Value)| {
+        let is_required = required.iter().any(|required| required == name);
+        json!({ "name": name, "in": "query", "required": is_required, "schema": in_url(schema) })
+    };
+    properties.map(describe).collect()
 }
 
 fn listing_parameter(name: &str) -> Value {
