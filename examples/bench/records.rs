@@ -93,7 +93,8 @@ async fn rate_of(deposit: impl AsyncFn(String) -> Result) -> Result<u64> {
 async fn main(node: Node) -> Result {
     let plain = node.family::<Plain>("plain").await?;
     let summed = node.family::<Summed>("summed").await?;
-    let (mut without, mut with) = (0, 0);
+    let mut without: u64 = 0;
+    let mut with: u64 = 0;
     for _ in 0..8 {
         without += rate_of(async |key| plain.at(key).deposit().await).await?;
         with += rate_of(async |key| summed.at(key).deposit().await).await?;

@@ -152,8 +152,14 @@ async fn own_routes_are_described() -> Result {
     let route = &paths["/shops/{shop}/tills/{till}"]["post"];
     assert_eq!([&route["operationId"], &route["summary"]], ["pay", "Pays."]);
     let parameters = route["parameters"].as_array().unwrap().iter();
-    let parameters =
-        parameters.map(|it| json!([it["name"], it["in"], it["schema"]["type"], it["required"]]));
+    let parameters = parameters.map(|parameter| {
+        json!([
+            parameter["name"],
+            parameter["in"],
+            parameter["schema"]["type"],
+            parameter["required"]
+        ])
+    });
     let expected = json!([
         ["shop", "path", "string", true],
         ["till", "path", "integer", true],

@@ -131,7 +131,8 @@ impl Logs {
     /// Moves a state to a revision, or takes it out of the feed.
     pub(crate) fn record_state(&mut self, key: &[u8], revision: Option<u64>) {
         let encoded = revision.map(u64::to_be_bytes);
-        if let Some(former) = self.set(&Tag::Latest.with(key), encoded.as_ref().map(|it| &it[..])) {
+        let latest = encoded.as_ref().map(|bytes| &bytes[..]);
+        if let Some(former) = self.set(&Tag::Latest.with(key), latest) {
             self.remove(&Tag::Change.by_revision(row::split_number(&former).0, key), &[]);
         }
         if let Some(revision) = revision {
@@ -196,10 +197,10 @@ impl Logs {
         if feeds.by_prefix.get(&query.prefix) != Some(&Listing::Complete) {
             return FeedAnswer::Unready;
         }
+        let has_dropped_after =
+            |known: u64| feeds.dropped.within(source.span).any(|(_, dropped)| *dropped > known);
         let FeedPlace { after, known } = match query.place {
-            Some(place) if feeds.dropped.within(source.span).any(|(_, it)| *it > place.known) => {
-                return FeedAnswer::Lost;
-            }
+            Some(place) if has_dropped_after(place.known) => return FeedAnswer::Lost,
             Some(place) => place,
             None => FeedPlace { after: 0, known: source.counter },
         };

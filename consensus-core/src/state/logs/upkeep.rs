@@ -44,7 +44,8 @@ impl Logs {
     #[inline]
     pub(crate) fn untidy_from(&self) -> Option<WallTime> {
         let sums = &self.head.sums;
-        let is_listing = self.head.feeds.by_prefix.values().any(|it| *it != Listing::Complete);
+        let is_listing =
+            self.head.feeds.by_prefix.values().any(|listing| *listing != Listing::Complete);
         if is_listing || sums.floors > 0 || sums.retired_bytes > RETIRED_BYTES_MAX {
             return Some(WallTime::default());
         }
@@ -66,10 +67,11 @@ impl Logs {
     pub(crate) fn tidy(&mut self, now: WallTime, layout: Layout, keys_from: KeysFrom<'_>) {
         self.sweep_hidden();
         self.drop_old_retired(now, layout);
-        let unlisted = self.head.feeds.by_prefix.iter().find(|(_, it)| **it != Listing::Complete);
+        let unlisted =
+            self.head.feeds.by_prefix.iter().find(|(_, listing)| **listing != Listing::Complete);
         if let Some((prefix, listing)) = unlisted {
-            let (prefix, listing) = (prefix.clone(), listing.clone());
-            let next = match listing {
+            let prefix = prefix.clone();
+            let next = match listing.clone() {
                 Listing::Items(first) => self.list_items(&prefix, &first),
                 Listing::States(first) => {
                     self.list_states(&prefix, keys_from(&first, ROWS_AT_ONCE))

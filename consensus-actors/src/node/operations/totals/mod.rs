@@ -69,8 +69,8 @@ impl<S: KeyedState, V> TotalOf<S, V> {
         self.set(|plan| plan.query.key_prefix = prefix.into())
     }
 
-    /// Accepts a moment of up to this age, such as `"5s"`, and at most of a minute. Frequent queries
-    /// then share a moment, and pause no writes.
+    /// Accepts a moment of up to this age, such as `"5s"`. More than a minute counts as a minute.
+    /// Frequent queries then share a moment, and pause no writes.
     pub fn stale(self, age: impl IntoDuration) -> Self {
         self.change(|plan| age.into_duration().map(|age| plan.age_max = age))
     }

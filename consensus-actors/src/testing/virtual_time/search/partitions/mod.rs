@@ -229,7 +229,8 @@ pub(super) async fn check(service: &Service) {
         notes.into_iter().map(|(till, notes)| (format!("{}/{}", till.family, till.number), notes));
     let by_key = BTreeMap::from_iter(by_key);
     let copy_all = async || {
-        let (shops, by_key) = (host.shops(), by_key.clone());
+        let shops = host.shops();
+        let by_key = by_key.clone();
         host.ask(async move |_| Mirror::new(true).check(&shops, &by_key).await).await
     };
     served("the feeds of the keyspace", copy_all).await;
