@@ -154,6 +154,12 @@ BANK = """\
 $ TRANSFERS=0 bank dev
 $ bank call bank open cents=1000 --key alice
 $ bank call bank open cents=1000 --key bob"""
+LEDGER = """\
+$ ledger dev
+$ ledger call ledger open --key acme name=ada currency=Eur overdraft=100"""
+TRANSFER = LEDGER + """
+$ ledger call ledger open --key acme name=bob currency=Eur overdraft=0
+$ curl localhost:4701/tenants/acme/transfers/t-1 -X PUT --json '{"from":"ada","to":"bob","cents":30}'"""
 PUT_PAGE = "$ pages call pages put --key home text=Welcome\n1"
 
 DEMONSTRATIONS = [
@@ -161,6 +167,7 @@ DEMONSTRATIONS = [
     Demonstration("docs/choosing.md", ["take_turns"], unstable=r"(?<=error: CX1).*"),
     Demonstration("README.md", ["-- dev"]),
     Demonstration("docs/backup.md", ["save prod.backup", "gzip"], before=COUNTER),
+    Demonstration("docs/changes.md", ["limit=1"], before=LEDGER, unstable=r"(?<=revision\":)\d+|\{\.\.\}|q0Zt\.\.|true"),
     Demonstration("docs/choosing.md", ["cart dev", "dev cut", "availability"]),
     Demonstration("docs/command-line.md", ["counter call"], before=COUNTER),
     Demonstration("docs/configuration.md", ["config show"], files={"consensus.toml": "toml"}),
@@ -176,6 +183,7 @@ DEMONSTRATIONS = [
     Demonstration("docs/http.md", ["visit-1"], before=COUNTER),
     Demonstration("docs/http.md", ["bank/batch"], before=BANK),
     Demonstration("docs/indexes.md", ["auction scan"], before="$ auction dev"),
+    Demonstration("docs/logs.md", ["ledger log"], before=TRANSFER, unstable=r"(?<=revision\":)\d+|\d{13}"),
     Demonstration("docs/membership.md", ["counter members"], before=COUNTER, unstable=r"(?<=voter).*"),
     Demonstration("docs/monitoring.md", ["counter doctor"], before=COUNTER),
     Demonstration("docs/workflows-operating.md", ["-- dev", "invoices open", "commands/start"]),
@@ -190,6 +198,7 @@ DEMONSTRATIONS = [
     Demonstration("docs/sessions.md", ["forum dev", "dev cut", "dev heal"]),
     Demonstration("docs/sharding.md", ["-- dev"], after=PUT_PAGE),
     Demonstration("docs/tls.md", ["tls init", "tls client"]),
+    Demonstration("docs/totals.md", ["ledger total"], before=TRANSFER),
     Demonstration("docs/transactions.md", ["tx run"], before=BANK),
 ]
 

@@ -95,12 +95,14 @@ class Tls(Case):
         anonymous, reader, writer = map(credentials, [None, "tls/read", "tls/write"])
 
         for path, methods in node.get("/openapi.json")["paths"].items():
-            for method in methods:
+            # The program chooses the roles of its own routes, and test_routes.py checks these.
+            built_in = [method for method, operation in methods.items() if operation.get("tags") != ["routes"]]
+            for method in built_in:
                 url = re.sub("{.*?}", "7", path)
                 found = [node.request(url, method=method.upper(), tls=it)[0] for it in (anonymous, reader, writer)]
                 reads = method == "get" and not re.fullmatch("/v1/(config|quarantine|groups/{group}/(timers|outbox|dead-letters))", path)
-                # Scans, lookups and streams can take their parameters as a form.
-                reads = reads or (method == "post" and bool(re.search("/keys$|/scan/|/indexes/|/events$", path)))
+                # Scans, lookups, feeds and streams can take their parameters as a form.
+                reads = reads or (method == "post" and bool(re.search("/keys$|/scan/|/indexes/|/changes/|/events$", path)))
                 reads = reads or path.startswith("/v1/moments")
                 writes = bool(re.search("/commands/(?!reset)|/decisions/|/transactions$", path))
                 writes = writes or path.endswith(("/state", "/keys/{key}", "/keys", "/batch"))
