@@ -86,6 +86,20 @@ async fn consumer_waits_and_skips_nothing() -> Result {
     Ok(())
 }
 
+// Goal: a consumer gets the changes before a failing key, also if its page has room for more.
+#[tokio::test]
+async fn failing_key_withholds_no_earlier_change() -> Result {
+    let cluster = MemoryCluster::start(1)?;
+    let tills = cluster.nodes()[0].family::<Till>("tills").groups(1).await?;
+    book(&tills, "a", 1).await?;
+    book(&tills, "b", 13).await?;
+    let page = tills.changes().query(|till| till.balance()).await?;
+    assert_eq!((page.items.len(), page.has_more), (3, true));
+    let next = tills.changes().after(page.next).query(|till| till.balance()).await;
+    assert_eq!(code_of(next), Some(Code::Panicked));
+    Ok(())
+}
+
 // Goal: only a consumer that has missed an expired deletion loses its place, however long it was away.
 #[tokio::test]
 async fn deletions_expire_after_a_week() -> Result {

@@ -116,6 +116,8 @@ async fn remote_client_reads_under_the_rule() -> Result {
             Some(Code::Forbidden)
         );
     }
+    let export_logs = |name| post(&server, &format!("/v1/groups/{name}/export/log"), Value::Null).0;
+    assert_eq!(["tills", "guarded"].map(export_logs), [200, 403]);
     Ok(())
 }
 
@@ -140,15 +142,16 @@ async fn own_routes_are_described() -> Result {
     server.node.family::<Till>("tills").await?;
     server.node.routes(|config| {
         config.post(r"/shops/{shop}/tills/{till:\d+}", Role::Write, pay).summary("Pays.");
-        config.route("/files/{name}", None, web::get().to(async || "text"));
+        config.route("/files/{name}.json", None, web::get().to(async || "text"));
     })?;
     let payment = json!({ "cents": 1, "note": null });
     assert_eq!(post(&server, "/shops/a/tills/2?cents=3", payment.clone()), (200, payment));
 
     let document = get(&server, "/openapi.json?only=routes").1;
     let paths = document["paths"].as_object().unwrap();
-    assert!(paths.keys().eq(["/files/{name}", "/shops/{shop}/tills/{till}"]));
-    assert_eq!(paths["/files/{name}"]["get"]["security"], json!([]));
+    assert!(paths.keys().eq(["/files/{name}.json", "/shops/{shop}/tills/{till}"]));
+    assert_eq!(paths["/files/{name}.json"]["get"]["security"], json!([]));
+    assert_eq!(paths["/files/{name}.json"]["get"]["parameters"][0]["name"], "name");
     let route = &paths["/shops/{shop}/tills/{till}"]["post"];
     assert_eq!([&route["operationId"], &route["summary"]], ["pay", "Pays."]);
     let parameters = route["parameters"].as_array().unwrap().iter();
@@ -176,7 +179,7 @@ async fn own_routes_are_described() -> Result {
     }
 
     let whole = get(&server, "/openapi.json").1;
-    assert!(whole["paths"]["/files/{name}"].is_object());
+    assert!(whole["paths"]["/files/{name}.json"].is_object());
     for path in ["totals/money", "totals/tagged/values", "keys/{key}/log", "changes/balance"] {
         assert!(whole["paths"][format!("/v1/groups/tills/{path}")]["get"].is_object(), "{path}");
     }
