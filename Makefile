@@ -143,7 +143,9 @@ bench-ledger:
 	cargo build --release -p examples --features disk --example ledger --example cashbook --example records
 	comparison/ledger $(TARGET)/release/examples --data $(TARGET) $(ARGS)
 	rm -rf $(TARGET)/records
-	$(TARGET)/release/examples/records serve --data $(TARGET)/records --storage-memory 64MiB --log warn
+	$(TARGET)/release/examples/records init --data $(TARGET)/records
+	$(TARGET)/release/examples/records serve --id 1 --cluster records --peers 1=127.0.0.1:4791 \
+		--data $(TARGET)/records --storage-memory 64MiB --log warn
 
 # Measures serializable branches on a hot row. Needs PostgreSQL.
 bench-isolation:
