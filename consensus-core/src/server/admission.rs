@@ -139,10 +139,7 @@ impl<C, R> Server<C, R> {
             // The group is new, and is raised soon.
             return Err(SubmitError::NotLeader { leader: None });
         }
-        if !replica.versions().has_effects()
-            || replica.is_outbox_full()
-            || replica.has_backlog_of_runs()
-        {
+        if replica.lacks_effects() || replica.is_outbox_full() || replica.has_backlog_of_runs() {
             let request = EnvelopeRef::command(entry).unwrap_or_default();
             check_effects(replica, &self.outbox.shares, &request, is_from_sink)?;
         }

@@ -61,6 +61,9 @@ crate::base::bug_switch::mutants! {
     /// Only the partition of a procedure is noted as changed, and not the states that it writes.
     ProcedureWritesUnnoted = "procedure-writes-unnoted", "whole_nodes_show_known_bugs",
         "a hand-over carries the writes of a procedure";
+    /// A state that the feed has already keeps its revision when it changes again.
+    ChangeUnrecorded = "change-unrecorded", "whole_nodes_show_known_bugs",
+        "a consumer of the feed gets the latest state of each key";
     /// Replicas compare their states only at the next interval after a converting update.
     UpdateNotCompared = "update-not-compared", "whole_nodes_show_known_bugs",
         "replicas compare their states right after a converting update";

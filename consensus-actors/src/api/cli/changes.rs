@@ -4,6 +4,7 @@ use std::{
     io::{self, Write},
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
+    sync::mpsc::{Receiver, sync_channel},
 };
 
 use clap::Args;
@@ -11,6 +12,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
+    endpoint::Endpoint,
     http,
     options::{Target, argument},
 };
@@ -56,33 +58,53 @@ pub(super) fn changes(options: &Changes) -> Result<ExitCode> {
     let mut segments = vec!["v1", "groups", family, "changes"];
     segments.extend(query.as_deref());
     let path = http::path(&segments);
-    let mut cursor = match cursor_file {
+    let mut saved = match cursor_file {
         Some(file) if file.try_exists()? => Some(read_text(file, "name another file")?),
         Some(_) | None => None,
     };
     // A wrong address is noticed here, without any patience.
     let node = target.address()?;
     http::get(&node, "/v1/groups", &[])?;
-    loop {
-        let mut form = http::parameters(&[
-            ("after", cursor.clone()),
-            ("wait", (!once).then(|| WAIT.to_owned())),
-        ]);
-        form.extend(arguments.iter().map(|(name, value)| (format!("arg.{name}"), value.clone())));
-        let page: ChangePage =
-            http::post_patiently(&node, &path, |request| request.send_form(form.iter().cloned()))?;
+    let mut form = http::parameters(&[("wait", (!once).then(|| WAIT.to_owned()))]);
+    form.extend(arguments.iter().map(|(name, value)| (format!("arg.{name}"), value.clone())));
+    for page in read_ahead(node, path, form, saved.clone()) {
+        let page = page?;
         let lines = String::from_iter(page.changes.iter().flat_map(|change| [change.get(), "\n"]));
         if !lines.is_empty() {
             deliver(&lines, command)?;
         }
-        if let Some(file) = cursor_file.as_ref().filter(|_| cursor.as_ref() != Some(&page.next)) {
+        if let Some(file) = cursor_file.as_ref().filter(|_| saved.as_ref() != Some(&page.next)) {
             save_cursor(file, &page.next)?;
         }
-        cursor = Some(page.next);
+        saved = Some(page.next);
         if *once && !page.has_more {
             return Ok(ExitCode::SUCCESS);
         }
     }
+    unreachable!("the pages end only after an error")
+}
+
+/// Returns the pages after a cursor. Each is read while the one before is delivered.
+fn read_ahead(
+    node: Endpoint,
+    path: String,
+    form: Vec<(String, String)>,
+    mut cursor: Option<String>,
+) -> Receiver<Result<ChangePage>> {
+    let (sender, pages) = sync_channel(0);
+    std::thread::spawn(move || {
+        loop {
+            let form = [http::parameters(&[("after", cursor)]), form.clone()].concat();
+            let page: Result<ChangePage> = http::post_patiently(&node, &path, |request| {
+                request.send_form(form.iter().cloned())
+            });
+            cursor = page.as_ref().ok().map(|page| page.next.clone());
+            if sender.send(page).is_err() || cursor.is_none() {
+                return;
+            }
+        }
+    });
+    pages
 }
 
 /// Passes lines to the command, or else to standard output.

@@ -1,6 +1,6 @@
 //! The HTTP address of a node, with the credentials for it.
 
-use std::{fmt, path::Path, time::Duration};
+use std::{fmt, path::Path, sync::OnceLock, time::Duration};
 
 use ureq::{
     Agent, SendBody,
@@ -9,6 +9,7 @@ use ureq::{
     tls::{Certificate, ClientCert, PrivateKey, TlsConfig},
 };
 
+use super::http::TIME_LIMIT;
 use crate::{
     base::error::{Error, Result},
     net::tls::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, provider, read_certificates},
@@ -19,11 +20,12 @@ pub(super) struct Endpoint {
     address: String,
     tls: Option<TlsConfig>,
     authorization: Option<HeaderValue>,
+    reader: OnceLock<Agent>,
 }
 
 impl Endpoint {
     pub(super) fn plain(address: String) -> Self {
-        Self { address, tls: None, authorization: None }
+        Self { address, tls: None, authorization: None, reader: OnceLock::new() }
     }
 
     /// Creates an endpoint for HTTPS. With a token, `directory` needs only the authority.
@@ -54,12 +56,19 @@ impl Endpoint {
             HeaderValue::try_from(format!("Bearer {}", token.trim()))
                 .map_err(|_| Error::of_file(path, "it must have one line: the token"))
         });
-        Ok(Self { address, tls: Some(tls.build()), authorization: authorization.transpose()? })
+        let authorization = authorization.transpose()?;
+        Ok(Self { tls: Some(tls.build()), authorization, ..Self::plain(address) })
     }
 
     pub(super) fn url(&self, path: &str) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}{path}", self.address)
+    }
+
+    /// Returns an agent that keeps its connection. The node may close that just as a request is sent,
+    /// so it serves only requests that are repeated.
+    pub(super) fn reader(&self) -> &Agent {
+        self.reader.get_or_init(|| self.agent(TIME_LIMIT))
     }
 
     pub(super) fn agent(&self, time_limit: Duration) -> Agent {

@@ -188,15 +188,14 @@ pub(super) fn post_patiently<T: DeserializeOwned>(
     let began = std::time::Instant::now();
     let mut ticker = super::progress::Ticker::new();
     loop {
-        let (error, may_pass): (Error, bool) =
-            match read_text(send(node.agent(TIME_LIMIT).post(&url))) {
-                Ok((200, body)) => {
-                    return serde_json::from_str(&body)
-                        .map_err(|error| super::json::unknown_answer(&error));
-                }
-                Ok((status, body)) => (problem_of(status, &body).into(), is_passing(status)),
-                Err(error) => (no_node_error(node, &error), true),
-            };
+        let (error, may_pass): (Error, bool) = match read_text(send(node.reader().post(&url))) {
+            Ok((200, body)) => {
+                return serde_json::from_str(&body)
+                    .map_err(|error| super::json::unknown_answer(&error));
+            }
+            Ok((status, body)) => (problem_of(status, &body).into(), is_passing(status)),
+            Err(error) => (no_node_error(node, &error), true),
+        };
         if error.code() == Code::UnknownPath {
             let message = "the node's release lacks this; update it, or export with --from-backup";
             return Err(Error::new(Code::NotYet, message));

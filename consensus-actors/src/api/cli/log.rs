@@ -10,7 +10,8 @@ use super::{
     http,
     json::unknown_answer,
     options::{Output, Target},
-    say, warn,
+    say,
+    scan::page_to_follow,
 };
 use crate::base::{error::Result, timestamp::format_time};
 
@@ -76,11 +77,9 @@ pub(super) fn log(options: Log) -> Result<ExitCode> {
                 }
             }
         }
-        let Some(next) = next else { return Ok(ExitCode::SUCCESS) };
-        if limit.is_some() {
-            warn(format_args!("for the next page, add --after {next}"));
+        after = page_to_follow(next, limit.is_some());
+        if after.is_none() {
             return Ok(ExitCode::SUCCESS);
         }
-        after = Some(next);
     }
 }

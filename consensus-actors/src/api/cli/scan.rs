@@ -117,13 +117,21 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
                 }
             }
         }
-        let Some(next) = next else { return Ok(ExitCode::SUCCESS) };
-        if limit.is_some() {
-            warn(format_args!("for the next page, add --after {next:?}"));
+        after = page_to_follow(next, limit.is_some());
+        if after.is_none() {
             return Ok(ExitCode::SUCCESS);
         }
-        after = Some(next);
         // A scan without a token must not begin to wait on a later page.
         token = body["token"].as_str().filter(|_| !headers.is_empty()).map(str::to_owned);
     }
+}
+
+/// Returns the cursor of the page to read next. A user who has asked for one page is told of it instead.
+pub(super) fn page_to_follow(next: Option<String>, is_single_page: bool) -> Option<String> {
+    let next = next?;
+    if is_single_page {
+        warn(format_args!("for the next page, add --after {next:?}"));
+        return None;
+    }
+    Some(next)
 }

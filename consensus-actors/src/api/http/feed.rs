@@ -16,7 +16,7 @@ use super::{
     export::convert_on_large_stack,
     log::item_to_json,
     moments,
-    scan::{authorized_query, refuse_others, roots_of_family},
+    scan::{authorized_query, read_limit, refuse_others, roots_of_family},
 };
 use crate::{
     base::{
@@ -97,8 +97,7 @@ fn apply_parameters(
         match &*name {
             "after" => plan.cursor = Some(text),
             "wait" => plan.wait = text.as_str().into_duration()?.min(WAIT_MAX),
-            // The plan refuses a limit of 0, with a message that names the valid ones.
-            "limit" => plan.limit = text.parse().unwrap_or(0),
+            "limit" => plan.limit = read_limit(&text),
             // The prefix marks an argument whose name the feed uses too.
             _ => arguments.push((name.strip_prefix("arg.").unwrap_or(&name).to_owned(), text)),
         }

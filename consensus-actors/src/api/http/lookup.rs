@@ -12,7 +12,7 @@ use super::{
     Request,
     admin::roots_with_states,
     deadline, levels, moments,
-    scan::{answer_with_page, authorized_query},
+    scan::{answer_with_page, authorized_query, read_limit},
 };
 use crate::{
     answers::{Count, to_json},
@@ -102,8 +102,7 @@ fn apply_parameter(plan: &mut LookupPlan, index: &IndexType, name: &str, text: S
         "key_prefix" => plan.request.key_prefix = text,
         "order" => plan.request.order = read_order(&text)?,
         "after" => plan.cursor = Some(text),
-        // The lookup refuses a limit of 0, with a message that names the valid ones.
-        "limit" => plan.limit = text.parse().unwrap_or(0),
+        "limit" => plan.limit = read_limit(&text),
         _ => return apply_condition(&mut plan.request.wanted, index, name, &text),
     }
     Ok(())

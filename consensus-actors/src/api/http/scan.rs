@@ -152,12 +152,16 @@ pub(super) fn apply_range(
             "start" => plan.begin_at(Bound::Included(&value)),
             "after" => plan.cursors.push(value),
             "end" => plan.range.end = Some(value),
-            // The scan refuses a limit of 0, with a message that names the valid ones.
-            "limit" => plan.range.limit = value.parse().unwrap_or(0),
+            "limit" => plan.range.limit = read_limit(&value),
             _ => others.push((parameter, value)),
         }
     }
     others
+}
+
+/// Any other text than a number gives 0. Each plan refuses that, and names the valid limits.
+pub(super) fn read_limit(text: &str) -> usize {
+    text.parse().unwrap_or(0)
 }
 
 pub(super) fn refuse_others(others: &[(String, String)], known: &str) -> Result {

@@ -9,7 +9,7 @@ use super::{
     Request, deadline,
     lookup::{apply_condition, find_index},
     moments,
-    scan::{refuse_others, roots_of_family},
+    scan::{read_limit, refuse_others, roots_of_family},
 };
 use crate::{
     base::{duration::IntoDuration, error::Result},
@@ -44,8 +44,7 @@ pub(super) async fn by_value(request: Request) -> Result<HttpResponse> {
     for (name, text) in others.extract_if(.., |(name, _)| name == "after" || name == "limit") {
         match &*name {
             "after" => plan.cursor = Some(text),
-            // The plan refuses a limit of 0, with a message that names the valid ones.
-            _ => plan.limit = text.parse().unwrap_or(0),
+            _ => plan.limit = read_limit(&text),
         }
     }
     refuse_others(&others, "equal, prefix, start, end, key_prefix, stale, after and limit")?;

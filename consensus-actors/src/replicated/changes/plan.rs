@@ -74,7 +74,8 @@ struct Filling<'a> {
     bytes: usize,
     /// How often keys were found to have moved.
     repeats: u32,
-    has_unready_part: bool,
+    /// Whether a part has changes that this page cannot get: it is not ready, or a key fails.
+    has_stalled_part: bool,
 }
 
 impl ChangesPlan {
@@ -112,7 +113,8 @@ impl ChangesPlan {
             let first_root = Arc::clone(&self.roots[0]);
             let fill = |deadline| Filling::new(self, query, cursor).fill(deadline);
             let page = run_admitted(first_root, ALL_REGIONS, self.deadline, fill).await?;
-            let is_unready = page.has_unready_part;
+            // A failing key stalls only a page with entries, which is returned at once.
+            let is_unready = page.has_stalled_part;
             let patience =
                 bounded(if is_unready { self.wait.max(READY_WITHIN) } else { self.wait });
             // A moment does not change, so there is nothing to wait for.
@@ -132,7 +134,7 @@ impl ChangesPlan {
 impl<'a> Filling<'a> {
     fn new(plan: &'a ChangesPlan, query: &'a Bytes, cursor: FeedCursor) -> Self {
         let (unread, entries) = Default::default();
-        Self { plan, query, cursor, unread, entries, bytes: 0, repeats: 0, has_unready_part: false }
+        Self { plan, query, cursor, unread, entries, bytes: 0, repeats: 0, has_stalled_part: false }
     }
 
     async fn fill(mut self, deadline: Option<Duration>) -> Result<Self> {
@@ -191,12 +193,12 @@ impl<'a> Filling<'a> {
         match answer {
             Ok(FeedAnswer::Page(page)) => self.add_page(unread, page),
             Ok(FeedAnswer::Unready) => {
-                self.has_unready_part = true;
+                self.has_stalled_part = true;
                 Ok(())
             }
             // The consumer first gets what the page has. Its next call meets the failure again.
             Ok(FeedAnswer::Failed { .. }) if !self.entries.is_empty() => {
-                self.has_unready_part = true;
+                self.has_stalled_part = true;
                 Ok(())
             }
             Ok(FeedAnswer::Lost) => Err(lost()),
@@ -240,7 +242,7 @@ impl<'a> Filling<'a> {
         ChangePage {
             items: self.entries.into_iter().map(for_user).collect(),
             next: self.cursor.to_text(feed),
-            has_more: !self.unread.is_empty() || self.has_unready_part,
+            has_more: !self.unread.is_empty() || self.has_stalled_part,
         }
     }
 }

@@ -173,22 +173,30 @@ impl Logs {
     /// Removes a row that has this value.
     pub(super) fn remove(&mut self, row: &[u8], value: &[u8]) {
         self.rows.remove(row);
-        if let Some((sample, _)) = sample_of(row, value) {
-            self.rows.remove(&sample);
-        }
-        self.count(row, value, -1);
+        self.discount(row, value);
     }
 
     /// Replaces or removes a row that may exist. Returns its former value.
     pub(super) fn set(&mut self, row: &[u8], value: Option<&[u8]>) -> Option<Bytes> {
         let former = self.get(row);
-        if let Some(former) = &former {
-            self.remove(row, former);
+        match (&former, value) {
+            (Some(former), None) => self.remove(row, former),
+            // The row itself is overwritten below, which is quicker than removing it.
+            (Some(former), Some(_)) => self.discount(row, former),
+            (None, _) => {}
         }
         if let Some(value) = value {
             self.add(row, value);
         }
         former
+    }
+
+    /// Takes a row out of the samples and the sums.
+    fn discount(&mut self, row: &[u8], value: &[u8]) {
+        if let Some((sample, _)) = sample_of(row, value) {
+            self.rows.remove(&sample);
+        }
+        self.count(row, value, -1);
     }
 
     fn count(&mut self, row: &[u8], value: &[u8], sign: i64) {

@@ -6,7 +6,7 @@ use super::{
     AnyState, Commands, Read, Rejection, Replica, Reply, side_tables::SideTables, undo::Step,
 };
 use crate::state::{
-    items::{Collected, Item, Kind},
+    items::{Collected, Kind},
     reply::collect_reply,
     state_machine::{Cx, Failure, Rerun, Undo},
     transaction::{Parts, Position},
@@ -214,11 +214,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     pub(super) fn store_effects(&mut self, mut collected: Collected) {
         if self.state_type.effects.has_log && !self.versions.has_logs() {
-            // Callers wait for that version, so only a timer or a message can run this early.
-            let is_for_log = |item: &mut Item| matches!(item.kind(), Kind::Append | Kind::Trim);
-            if collected.items.extract_if(.., is_for_log).count() > 0 {
-                tracing::error!("an item is lost, because not all members of the group know logs");
-            }
+            // Only a leader of 0.1.4 proposes such a command so early. It counts as that release has
+            // run it, which has no log.
+            collected.items.retain(|item| !matches!(item.kind(), Kind::Append | Kind::Trim));
         }
         if self.awaits_receipts() {
             self.history.unconfirmed.add_effects(&collected.items, &self.additions.fields);

@@ -82,13 +82,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
             && check_each(request, fail_on_effects).is_err()
     }
 
-    /// Returns whether a request must wait until the group knows effects, or logs.
+    /// Returns whether the group cannot store all effects of its commands yet.
     #[inline]
+    pub(crate) fn lacks_effects(&self) -> bool {
+        let lacks_logs = self.state_type.effects.has_log && !self.versions.has_logs();
+        lacks_logs || !self.versions.has_effects()
+    }
+
+    /// Returns whether a request must wait for that. Timers and messages wait as callers do.
     pub(crate) fn awaits_effects(&self, request: &[u8]) -> bool {
-        if !self.versions.has_effects() {
-            return self.has_effects(request) || EffectCommand::in_request(request).is_some();
-        }
-        self.state_type.effects.has_log && !self.versions.has_logs() && self.has_effects(request)
+        self.lacks_effects()
+            && (self.has_effects(request) || EffectCommand::in_request(request).is_some())
     }
 
     /// Refuses a caller's command if it is internal, which means that only timers and messages may

@@ -4,7 +4,7 @@ use std::{borrow::Cow, time::Duration};
 
 use bytes::Bytes;
 
-use super::{AnyState, Rejection, Replica, Reply, StateType};
+use super::{AnyState, Mutant, Rejection, Replica, Reply, StateType};
 use crate::{
     base::{
         codec::to_compact,
@@ -45,6 +45,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Gives each noted state its own revision in the feed. Its effects must be stored by now.
     pub(super) fn record_changes(&mut self) {
         while let Some(key) = self.tables.logs.next_unrecorded() {
+            if self.bugs.has(Mutant::ChangeUnrecorded) && self.tables.logs.lists(key.as_bytes()) {
+                continue;
+            }
             if self.machine.contains(&key) {
                 let revision = self.tables.effects.next_revision();
                 self.tables.logs.record_state(key.as_bytes(), Some(revision));

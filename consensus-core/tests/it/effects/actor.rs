@@ -71,6 +71,7 @@ impl StateMachine for Actor {
         outbox: Some(Limit { items: OUTBOX, bytes: 1 << 20 }),
         is_deletable: true,
         is_keyed: true,
+        has_log: true,
         commands: &["Run"],
         internal: &[],
         ..Options::NONE

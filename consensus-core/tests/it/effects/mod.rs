@@ -11,7 +11,7 @@ use consensus_core::{
     client::{Ask, CallError},
     effects::{DEAD_LETTERS_LIMIT, EffectCommand, EffectQuery, Kind, Start},
     msgpack::read_value,
-    replica::Rejection,
+    replica::{Rejection, Versions},
     scan::{KeyPage, KeyRange},
     server::Input,
     transaction::Decision::{Abort, Commit},
@@ -26,6 +26,8 @@ use self::{
     },
     node::{Node, command},
 };
+
+use crate::kv;
 
 const FIRE: EffectCommand = EffectCommand::Fire { behind: None };
 const NONE: [u64; 0] = [];
@@ -59,6 +61,22 @@ fn effects_wait_for_all_members() {
     node.raise();
     node.wait(500);
     assert_eq!(node.notes("a"), [1]);
+}
+
+// Goal: while a member lacks logs, no command runs whose items would be lost, whoever brings it.
+#[test]
+fn callers_and_timers_wait_for_logs() {
+    let mut node = Node::before_raise(1);
+    let mut without_logs = Versions::known(1);
+    without_logs.framework = 8;
+    node.commit(kv::raise(without_logs)).unwrap();
+    node.commit(command("a", [timer(1, 0)])).unwrap();
+    node.run("b", [Note(2)]);
+    node.wait(300);
+    assert_eq!((node.notes("a"), node.notes("b")), (vec![], vec![]));
+    node.raise();
+    node.wait(600);
+    assert_eq!((node.notes("a"), node.notes("b")), (vec![1], vec![2]));
 }
 
 // Goal: one timer is due after its leader has died, and one while all nodes are down. Both fire.

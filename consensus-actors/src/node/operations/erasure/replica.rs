@@ -126,10 +126,23 @@ impl<'a> Replica<'a> {
         let may_have_any = |replica: &AnyReplica| {
             replica.ownership().is_some() && replica.versions().keeps_age_of_keys()
         };
-        let mut next = self.read(may_have_any).await?.then(Bytes::new);
-        while let Some(after) = next {
-            self.show("looks for expired keys");
-            let command = Ask::Command(GroupCommand::DropRenewedKeys { after }.encoded().into());
+        if !self.read(may_have_any).await? {
+            return Ok(());
+        }
+        let portion = |after| GroupCommand::DropRenewedKeys { after }.encoded().into();
+        self.run_in_portions("looks for expired keys", portion).await
+    }
+
+    /// Repeats a command whose reply tells where the next one goes on, until no work is left.
+    async fn run_in_portions(
+        &self,
+        task: &'static str,
+        portion: impl Fn(Bytes) -> Bytes,
+    ) -> Result {
+        let mut next = Some(Bytes::new());
+        while let Some(place) = next {
+            self.show(task);
+            let command = Ask::Command(portion(place));
             next = self.group.log.start(command).await.map_err(|error| not_yet(error.message()))?;
         }
         Ok(())
@@ -148,14 +161,12 @@ impl<'a> Replica<'a> {
 
     /// Has the group remove the items that were trimmed or deleted, also from its feed.
     async fn erase_logs(&self) -> Result {
-        let history_age = self.history_age();
-        let mut next = self.read(AnyReplica::has_logs).await?.then(Bytes::new);
-        while let Some(from) = next {
-            self.show("removes trimmed and deleted items");
-            let command = Ask::Command(EffectCommand::EraseLogs { history_age, from }.to_request());
-            next = self.group.log.start(command).await.map_err(|error| not_yet(error.message()))?;
+        if !self.read(AnyReplica::has_logs).await? {
+            return Ok(());
         }
-        Ok(())
+        let history_age = self.history_age();
+        let portion = |from| EffectCommand::EraseLogs { history_age, from }.to_request();
+        self.run_in_portions("removes trimmed and deleted items", portion).await
     }
 
     async fn settle_eventual(&self, data: &Inbox) -> Result {

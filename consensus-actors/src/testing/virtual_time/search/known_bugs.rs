@@ -114,7 +114,7 @@ fn can_show_mutant(mutant: Mutant, plan: &Plan) -> bool {
         Mutant::PredecessorsIgnored => {
             !plan.begins_outdated && plan.faults.contains(&Fault::BadNetwork)
         }
-        Mutant::ProcedureIgnoresLocks => plan.has_keyspace,
+        Mutant::ProcedureIgnoresLocks | Mutant::ChangeUnrecorded => plan.has_keyspace,
         Mutant::ProcedureWritesUnnoted => plan.has_keyspace && plan.sharding != Sharding::Fixed,
         Mutant::UpdateNotCompared => plan.has_meters,
         Mutant::LookupIgnoresLocks => has_scans && plan.work.contains(&Work::Transfer),
