@@ -99,7 +99,7 @@ lint: build-tests
 	! $(BUILD_TESTS) test $(EVERYTHING) --no-run --quiet 2>&1 | grep .
 
 doc:
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres,consensus-actors/simulation,consensus-actors/workflows
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres,consensus-actors/simulation,consensus-actors/schedules
 
 # Builds the manual as a site in `target/book`, and checks its links. Needs Python 3.11 and Git.
 book:
@@ -169,11 +169,12 @@ bench-replace:
 	cargo build --release -p examples --features epaxos --example pages
 	comparison/replace $(TARGET)/release/examples --data $(TARGET)
 
-# Compares workflows with Restate's, and measures a million sleeping runs. Needs wrk and Node.js 26.
+# Compares workflows with Restate's, and measures sleeping runs, many children and many schedules. Needs wrk and Node.js 26.
 bench-workflows:
 	cargo build --release -p examples --features disk,workflows --example runs
 	npm install --prefix $(TARGET)/restate @restatedev/restate-server@1.8.1 @restatedev/restate-sdk@1.18.4
 	comparison/workflows $(TARGET)/release/examples --data $(TARGET) --restate $(TARGET)/restate $(ARGS)
+	comparison/workflow_peaks $(TARGET)/release/examples --data $(TARGET)
 
 # Compares an import with the same calls from Rust. Needs GNU time.
 bench-import:

@@ -507,16 +507,18 @@ async fn rule_sees_each_route() {
         let has_keys = ["/keys", "/scan", "/indexes", "/batch", "/totals", "/changes", "/log"]
             .iter()
             .any(|part| path.contains(part));
-        let group = if path.contains("/runs/") || path.ends_with("/result") {
-            "errands"
-        } else if has_keys {
-            "tills"
-        } else {
-            "vault"
-        };
+        let group =
+            if path.contains("/runs/") || path.ends_with("/result") || path.contains("/answers/") {
+                "errands"
+            } else if has_keys {
+                "tills"
+            } else {
+                "vault"
+            };
         let mut filled = path.replace("{group}", group).replace("totals/{name}", "totals/money");
         for (placeholder, value) in [
             ("{key}", "a"),
+            ("{question}", "1"),
             ("{name}", "cents"),
             ("{index}", "cents"),
             ("{id}", "1"),

@@ -34,7 +34,8 @@ pub use crate::{
         containment::{Danger, Hold, Place, Tracker},
         effects::{
             runs::{
-                has_former_run_rules, keep_dead_letter, refuse_as_busy, send_ticket, trigger_of,
+                has_former_run_rules, keep_dead_letter, refuse_as_busy, send_ticket, send_to_run,
+                trigger_of,
             },
             sinks::{INDIRECT_STARTS_FACTOR, SinkLimits},
         },

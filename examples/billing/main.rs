@@ -1,13 +1,13 @@
 //! Subscriptions, invoices and refunds as workflows: see `docs/workflows.md`. Begin with
 //! `workflows.rs`.
 //!
-//! Each customer gets an invoice at 09:00 on the first of the month, in their own time zone. The
+//! Each subscription is a schedule that issues invoices in the time zone of its customer. The
 //! payment provider at `PROVIDER_URL` charges the card, and confirms that later by a webhook. Without
 //! that variable, a stand-in plays the provider. A refund waits for a person's approval.
 //!
 //! ```console
 //! $ cargo run -p examples --features workflows --example billing -- dev
-//! $ billing workflow start subscriptions ada-1 '{"cents":900,"zone":"Europe/Berlin"}'
+//! $ billing workflow start subscriptions ada-1 '{"cron":"0 9 1 * *","zone":"Europe/Berlin","input":{"cents":900},"every_date":true}'
 //! $ billing workflow show subscriptions ada-1
 //! $ billing call invoices open cents=5000 --key setup-fee
 //! $ billing workflow wait collections setup-fee
@@ -24,36 +24,49 @@ mod workflows;
 
 use std::sync::Arc;
 
-use consensus_actors::{Family, Result, Role, http::web, prelude::*, workflow::Run};
+use consensus_actors::{
+    Family, Result, Role,
+    http::web,
+    prelude::*,
+    workflow::{Run, Schedule},
+};
 
 use self::{
     invoices::Invoice,
     provider::{HttpProvider, Provider},
-    workflows::{Collection, Refund, Subscription},
+    workflows::{Collection, Goodwill, Invoicing, Payback, Refund},
 };
 
 /// What the workflows and the routes use.
 #[derive(Clone)]
 struct Billing {
     invoices: Family<Invoice>,
-    subscriptions: Family<Run<Subscription>>,
+    #[allow(dead_code, reason = "only the tests start subscriptions from Rust")]
+    subscriptions: Family<Run<Schedule<Invoicing>>>,
     collections: Family<Run<Collection>>,
     refunds: Family<Run<Refund>>,
+    goodwills: Family<Run<Goodwill>>,
+    paybacks: Family<Run<Payback>>,
     provider: Arc<dyn Provider>,
 }
 
 /// Starts the service on a node. `main` calls this, and so does each simulated node.
 async fn billing(node: &Node, provider: impl Provider + 'static) -> Result<Billing> {
+    let invoicings = node.family("invoicings").groups(1).await?;
     let billing = Billing {
         invoices: node.family("invoices").groups(1).await?,
-        subscriptions: node.family("subscriptions").groups(1).await?,
+        subscriptions: node.schedules("subscriptions", &invoicings).await?,
         collections: node.family("collections").groups(1).await?,
         refunds: node.family("refunds").groups(1).await?,
+        goodwills: node.family("goodwills").groups(1).await?,
+        paybacks: node.family("paybacks").groups(1).await?,
         provider: Arc::new(provider),
     };
-    node.workflow(&billing.subscriptions, billing.clone())?;
+    node.workflow(&invoicings, billing.clone())?;
     node.workflow(&billing.collections, billing.clone())?;
     node.workflow(&billing.refunds, billing.clone())?;
+    node.workflow(&billing.goodwills, billing.clone())?;
+    node.workflow(&billing.paybacks, billing.clone())?;
     Ok(billing)
 }
 

@@ -6,13 +6,17 @@ use std::{
     time::Duration,
 };
 
-use consensus_actors::{Result, prelude::*, workflow::Ending};
+use consensus_actors::{
+    Result,
+    prelude::*,
+    workflow::{Ending, Schedule, Workflow},
+};
 
 use super::{
     Billing, billing,
     invoices::Stage,
     provider::{Order, Provider, Sending},
-    workflows::{APPROVAL, Refund, Subscription, next_date},
+    workflows::{APPROVAL, Collection, Goodwill, Invoicing, POSTPONE, Payback, Refund},
 };
 
 const CENTS: u64 = 900;
@@ -80,11 +84,14 @@ impl FakeProvider {
 #[simulate(service = billing, seeds = 1, seconds_max = 1200)]
 async fn year_of_subscriptions(sim: ServiceSim<Billing>, provider: FakeProvider) -> Result {
     for (customer, zone, _) in CUSTOMERS {
-        let subscription = Subscription { cents: CENTS, zone: zone.into(), last_due: None };
+        let subscription =
+            Schedule::cron("0 9 1 * *", zone, Invoicing { cents: CENTS }).every_date();
         sim.any().subscriptions.at(customer).start(subscription).await??;
     }
     for number in 0..12 {
-        let (first_due, month) = next_date(sim.time(), CUSTOMERS[0].1).unwrap();
+        sim.settle().await;
+        let first_due =
+            sim.any().subscriptions.at("ada").summary().await?.unwrap().wakes_at.unwrap();
         sim.advance(first_due.since(sim.time()) - Duration::from_secs(2)).await;
         if number % 3 == sim.seed() % 3 {
             sim.run_for("4s").await;
@@ -95,10 +102,12 @@ async fn year_of_subscriptions(sim: ServiceSim<Billing>, provider: FakeProvider)
             provider.send_webhooks(&sim.any()).await?;
         }
         for (customer, _, working_attempt) in CUSTOMERS {
-            let id = format!("{customer}-{month}");
+            let invoices = sim.any().invoices.scan().prefix(customer).keys().await?.items;
+            let id = &invoices[number as usize];
+            assert!(id.contains("-01T09:00:00"), "{id}");
             let expected = if working_attempt <= 3 { Stage::Paid } else { Stage::Overdue };
-            assert_eq!(sim.any().invoices.at(&id).view().await?.stage, expected, "{id}");
-            assert_eq!(provider.count("charges", &id), working_attempt.min(3), "charges of {id}");
+            assert_eq!(sim.any().invoices.at(id).view().await?.stage, expected, "{id}");
+            assert_eq!(provider.count("charges", id), working_attempt.min(3), "charges of {id}");
         }
     }
     assert_eq!(sim.any().invoices.scan().keys().await?.items.len(), 12 * CUSTOMERS.len());
@@ -144,13 +153,50 @@ async fn payment_ends_a_failing_charge(sim: ServiceSim<Billing>, provider: FakeP
     Ok(())
 }
 
-// Goal: 09:00 in Berlin follows daylight saving time, and an unknown zone is an error.
+// Goal: a customer gets one postponement, and is not charged again during it.
+#[simulate(service = billing, nodes = 1, seeds = 1, faults(none))]
+async fn postponement_is_granted_once(sim: ServiceSim<Billing>, provider: FakeProvider) -> Result {
+    sim.any().invoices.at("fee").open(CENTS).await?;
+    sim.settle().await;
+    let collection = sim.any().collections.at("fee");
+    assert!(collection.ask(POSTPONE, 10).await?);
+    assert!(!collection.ask(POSTPONE, 10).await?);
+    for (days, charges) in [("12d", 1), ("2d", 2)] {
+        sim.advance(days).await;
+        assert_eq!(provider.count("charges", "fee"), charges);
+    }
+    assert_eq!(collection.progress::<String>().await?.unwrap().value, "charge 2 of 3");
+    Ok(())
+}
+
+// Goal: one approval pays back each paid invoice once, whatever fails meanwhile.
+#[simulate(service = billing, seeds = 1)]
+async fn goodwill_reaches_each_paid_invoice(
+    sim: ServiceSim<Billing>,
+    provider: FakeProvider,
+) -> Result {
+    let invoices = Vec::from_iter((0..10).map(|number| format!("fee-{number}")));
+    for paid in &invoices[..7] {
+        sim.any().invoices.at(paid).open(CENTS).await?;
+        sim.any().invoices.at(paid).mark_paid().await?;
+    }
+    let outage = sim.any().goodwills.at("outage");
+    outage.start(Goodwill { invoices: invoices.clone(), cents: 100 }).await??;
+    outage.signal(APPROVAL, true).await??;
+    sim.run_for("4s").await;
+    sim.settle().await;
+    assert_eq!(sim.any().goodwills.at("outage").wait().await?, Ending::Completed(7));
+    let refunds = Vec::from_iter(invoices.iter().map(|invoice| provider.count("refunds", invoice)));
+    assert_eq!(refunds, [1, 1, 1, 1, 1, 1, 1, 0, 0, 0]);
+    Ok(())
+}
+
+// Goal: a release notices if stored runs could no longer be read.
 #[test]
-fn dates_follow_the_time_zone() {
-    let february_15 = WallTime(1_707_955_200_000);
-    let (march, month) = next_date(february_15, "Europe/Berlin").unwrap();
-    assert_eq!((march.since(february_15), &*month), ((15 * 24 + 8) * HOUR, "2024-03"));
-    let (april, _) = next_date(march, "Europe/Berlin").unwrap();
-    assert_eq!(april.since(march), (31 * 24 - 1) * HOUR);
-    assert!(next_date(march, "Mars/Olympus").is_err());
+fn workflows_are_locked() {
+    Invoicing::check_lock("billing/state.lock");
+    Collection::check_lock("billing/state.lock");
+    Refund::check_lock("billing/state.lock");
+    Payback::check_lock("billing/state.lock");
+    Goodwill::check_lock("billing/state.lock");
 }

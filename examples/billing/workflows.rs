@@ -1,60 +1,45 @@
-//! The three workflows: a subscription issues invoices, a collection gets one paid, and a refund
-//! pays money back.
+//! The workflows. A schedule starts an `Invoicing` each month, a `Collection` gets an invoice paid, and
+//! a `Refund` or a `Goodwill` waits for an approval before its children pay money back.
+
+use std::{collections::BTreeSet, time::Duration};
 
 use consensus_actors::{
     prelude::*,
-    workflow::{Flow, Signal, SignalType, StepOutcome, Stop, Workflow},
+    workflow::{Asker, Ending, Flow, Limits, Question, Signal, SignalType, Stop, Workflow},
 };
-use croner::Cron;
-use jiff::{Timestamp, tz::TimeZone};
 
 use super::{Billing, invoices::Stage, provider::Order};
 
-/// At 09:00 on the first of each month.
-const SCHEDULE: &str = "0 9 1 * *";
-
-/// The key of a run is the id of the subscription. Cancel the run to end that.
+/// Issues one invoice of a subscription. Its key has the subscription and the date.
 #[derive(Clone, Serialize, Deserialize, Deterministic)]
-pub(crate) struct Subscription {
+pub(crate) struct Invoicing {
     pub(crate) cents: u64,
-    /// A name such as `Europe/Berlin`.
-    pub(crate) zone: String,
-    /// The next date counts from this one, so that an outage skips no month.
-    pub(crate) last_due: Option<WallTime>,
 }
 
-impl Workflow for Subscription {
+impl Workflow for Invoicing {
     type Output = ();
     type Services = Billing;
 
     async fn run(&self, flow: &mut Flow, billing: &Billing) -> Result<(), Stop> {
-        let after = self.last_due.unwrap_or_else(|| flow.time());
-        // A step records the date, so it stays the same if the rules of the time zone change.
-        let find_date = async |_| match next_date(after, &self.zone) {
-            Ok(date) => StepOutcome::Done(date),
-            Err(error) => StepOutcome::Rejected(error.to_string()),
-        };
-        let (due, month) = flow.step("next date", find_date).await?;
-        flow.sleep_until(due).await?;
-        let invoice = billing.invoices.at(format!("{}-{month}", flow.key()));
-        flow.call("invoice", invoice.open(self.cents)).await?;
-        flow.restart(Self { last_due: Some(due), ..self.clone() }).await
+        let invoice = billing.invoices.at(flow.key());
+        flow.call("invoice", invoice.open(self.cents)).await
     }
 }
 
-/// Returns the first time of the schedule after `after`, and its month in the time zone.
-pub(crate) fn next_date(
-    after: WallTime,
-    zone: &str,
-) -> Result<(WallTime, String), Box<dyn std::error::Error>> {
-    let local =
-        Timestamp::from_millisecond(after.0.try_into()?)?.to_zoned_datetime(TimeZone::get(zone)?);
-    let due = SCHEDULE.parse::<Cron>()?.find_next_occurrence(&local, false)?;
-    let month = format!("{}-{:02}", due.year(), due.month());
-    Ok((WallTime(due.timestamp().as_millisecond().try_into()?), month))
-}
-
 pub(crate) const PAID: Signal<()> = Signal::named("paid");
+
+/// A customer asks for so many further days. The answer says whether they are granted.
+pub(crate) const POSTPONE: Question<u8, bool> = Question::named("postpone");
+
+const QUESTIONS_MAX: usize = 100;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+enum Event {
+    Paid,
+    Postpone((u8, Asker<bool>)),
+    Late,
+}
 
 /// The key of a run is the invoice. Its output says whether that was paid in time.
 #[derive(Serialize, Deserialize, Deterministic)]
@@ -65,21 +50,49 @@ pub(crate) struct Collection {
 impl Workflow for Collection {
     type Output = bool;
     type Services = Billing;
+    const SIGNALS: &'static [SignalType] = &[POSTPONE.declared()];
+
+    fn limits(name: &str) -> Limits {
+        if name == "charge" { Limits::at_once(16).per_second(100) } else { Limits::default() }
+    }
 
     async fn run(&self, flow: &mut Flow, billing: &Billing) -> Result<bool, Stop> {
         let invoice = flow.key().to_owned();
-        for (attempt, patience) in [(1, "3d"), (2, "7d"), (3, "7d")] {
+        for (attempt, days) in [(1, 3), (2, 7), (3, 7)] {
+            flow.show(&format!("charge {attempt} of 3"));
             // The provider charges once for each id, even if a restore makes this run start again.
             let id = format!("{invoice}/{attempt}");
             let order = Order { id, invoice: invoice.clone(), cents: self.cents };
             flow.step("charge", async |_| billing.charge_unless_paid(order).await).await?;
-            if flow.receive(PAID).within(patience).await?.is_some() {
+            if is_paid_within(days * DAY, flow).await? {
                 return Ok(true);
             }
         }
         flow.call("give up", billing.invoices.at(invoice).mark_overdue()).await?;
         Ok(false)
     }
+}
+
+/// Waits for the payment. It grants one postponement of up to two weeks.
+async fn is_paid_within(patience: Duration, flow: &mut Flow) -> Result<bool, Stop> {
+    let first_due = flow.time() + patience;
+    let mut due = first_due;
+    // Each question is an operation, so a customer must not be able to fill the history.
+    for _ in 0..QUESTIONS_MAX {
+        let events = flow.select().signal(PAID, |()| Event::Paid).signal(POSTPONE, Event::Postpone);
+        match events.at(due, Event::Late).await? {
+            Event::Paid => return Ok(true),
+            Event::Late => return Ok(false),
+            Event::Postpone((days, asker)) => {
+                let is_granted = due == first_due && days <= 14;
+                if is_granted {
+                    due = due + u32::from(days) * DAY;
+                }
+                flow.answer(asker, is_granted);
+            }
+        }
+    }
+    Ok(flow.receive(PAID).until(due).await?.is_some())
 }
 
 impl Billing {
@@ -111,6 +124,25 @@ impl Workflow for Refund {
         if flow.receive(APPROVAL).within("3d").await? != Some(true) {
             return Ok(false);
         }
+        let payback = Payback { invoice: self.invoice.clone(), cents: self.cents };
+        let key = format!("refund:{}", flow.key());
+        flow.child("pay back", &billing.paybacks, key, payback).await?.output()?;
+        Ok(true)
+    }
+}
+
+/// Books a refund, and has the provider pay it.
+#[derive(Serialize, Deserialize, Deterministic)]
+pub(crate) struct Payback {
+    invoice: String,
+    cents: u64,
+}
+
+impl Workflow for Payback {
+    type Output = ();
+    type Services = Billing;
+
+    async fn run(&self, flow: &mut Flow, billing: &Billing) -> Result<(), Stop> {
         let invoice = billing.invoices.at(&self.invoice);
         let order =
             Order { id: flow.key().into(), invoice: self.invoice.clone(), cents: self.cents };
@@ -119,7 +151,42 @@ impl Workflow for Refund {
             flow.call("book", invoice.refund(self.cents)).await?.map_err(Stop::failed)?;
             flow.step("pay back", async |_| billing.provider.send("refunds", order).await).await
         };
-        flow.uncancellable(book_and_pay).await?;
-        Ok(true)
+        flow.uncancellable(book_and_pay).await
+    }
+}
+
+/// Pays the same amount back for many invoices, after one approval. Its output is the number of those
+/// that were paid back.
+#[derive(Serialize, Deserialize, Deterministic)]
+pub(crate) struct Goodwill {
+    pub(crate) invoices: Vec<String>,
+    pub(crate) cents: u64,
+}
+
+impl Workflow for Goodwill {
+    type Output = usize;
+    type Services = Billing;
+    const SIGNALS: &'static [SignalType] = &[APPROVAL.declared()];
+
+    fn check_input(&self) -> Result<(), String> {
+        let distinct = BTreeSet::from_iter(&self.invoices).len();
+        if distinct < self.invoices.len() {
+            Err("list each invoice once".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn run(&self, flow: &mut Flow, billing: &Billing) -> Result<usize, Stop> {
+        if flow.receive(APPROVAL).within("3d").await? != Some(true) {
+            return Ok(0);
+        }
+        let campaign = flow.key().to_owned();
+        let paybacks = self.invoices.iter().map(|invoice| {
+            let payback = Payback { invoice: invoice.clone(), cents: self.cents };
+            (format!("goodwill:{campaign}:{invoice}"), payback)
+        });
+        let endings = flow.children("pay back", &billing.paybacks, paybacks).await?;
+        Ok(endings.iter().filter(|ending| **ending == Ending::Completed(())).count())
     }
 }

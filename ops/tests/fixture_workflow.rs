@@ -4,7 +4,7 @@ use consensus_actors::{
     Result,
     prelude::*,
     transaction::postgres::tokio_postgres::{self, NoTls},
-    workflow::{Flow, Run, Signal, SignalType, Stop, Workflow},
+    workflow::{Flow, Limits, Run, Signal, SignalType, Stop, Workflow},
 };
 
 const COLLECTED: Signal<String> = Signal::named("collected");
@@ -36,8 +36,8 @@ impl<const VERSION: u32> Workflow for Shipment<VERSION> {
     const SIGNALS: &'static [SignalType] = &[COLLECTED.declared()];
     const VERSION: u32 = VERSION;
 
-    fn concurrency(_: &str) -> usize {
-        4
+    fn limits(_: &str) -> Limits {
+        Limits::at_once(4)
     }
 
     async fn run(&self, flow: &mut Flow, depot: &Depot) -> Result<String, Stop> {

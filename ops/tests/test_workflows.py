@@ -74,6 +74,38 @@ class Workflows(BrowserCase):
         self.assertEqual(node.cli("workflow", "wait", "refunds", "back"), "true\n")
         self.assertEqual(node.query("view", "invoices/keys/1-0")["refunded_cents"], 400)
 
+    def test_operators_steer_children_questions_and_schedules(self):
+        (node,), requests = self.start_billing(count=1)
+        node.call("open", "invoices/keys/fee", cents=900)
+        eventually(lambda: count(node, "collections", "status", "waiting") == 1)
+        ask = ["workflow", "ask", "collections", "fee", "postpone", "10"]
+        self.assertEqual([node.cli(*ask, "--idempotency-key=first") for _ in range(2)], ["true\n"] * 2)
+        self.assertEqual(node.query("progress", "collections/keys/fee")["value"], "charge 1 of 3")
+        self.assertIn("signal is unknown", node.cli("workflow", "signal", "collections", "fee", "postpone", "1", code=1))
+
+        self.assertEqual(node.cli("workflow", "pause", "collections", "--all"), "accepted: 1\n")
+        self.assertIn("paused", node.cli("workflow", "list", "collections"))
+        self.assertIn("has not answered yet", node.cli(*ask, "--idempotency-key=second", "--timeout=100ms", code=3))
+        node.kill()
+        start([node])
+        node.cli("workflow", "resume", "collections", "fee")
+        self.assertEqual(node.cli(*ask, "--idempotency-key=second"), "false\n")
+
+        node.cli("workflow", "start", "refunds", "early", '{"invoice":"fee","cents":400}')
+        node.cli("workflow", "signal", "refunds", "early", "approval", "true")
+        self.assertIn("a child has failed: only 0 cents", node.cli("workflow", "wait", "refunds", "early", code=1))
+        self.assertIn("parent:   refunds early", node.cli("workflow", "show", "paybacks", "refund:early"))
+        self.assertIn("retry the parent", node.cli("workflow", "retry", "paybacks", "refund:early", code=1))
+        self.assertEqual(node.cli("workflow", "retry", "refunds", "--all", "--failed"), "accepted: 1\n")
+
+        def subscribe(cron, code=0):
+            schedule = json.dumps({"cron": cron, "zone": "Asia/Kolkata", "input": {"cents": 5}})
+            return node.cli("workflow", "start", "subscriptions", "ada", schedule, code=code)
+
+        self.assertIn("is no cron expression", subscribe("monthly", code=1))
+        subscribe("* * * * * *")
+        eventually(lambda: any(order.startswith("ada@") and "+05:30" in order for _, order in list(requests)))
+
     def test_steps_write_once_while_leaders_are_killed_and_updated(self):
         address, sql = self.start_postgres()
         sql("CREATE TABLE steps (key text PRIMARY KEY, run text, step text)")

@@ -9,7 +9,7 @@ use consensus_core::{
     client::Ask,
     effects::{EffectCommand, Item},
     internal::users_key,
-    server::{Delivery, Receiver},
+    server::{Delivery, Limits, Receiver},
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -40,7 +40,7 @@ pub(crate) struct SinkHandle {
 /// The sinks of a workflow: one for each name of an operation. The names are known only once the
 /// workflow's function has used them.
 pub(crate) trait WorkflowSinks: Any + Send + Sync {
-    fn concurrency(&self, name: &str) -> usize;
+    fn limits(&self, name: &str) -> Limits;
 
     /// Passes a message to the sink of its name. Returns the encoded reply, if there is one.
     fn call(

@@ -5,6 +5,7 @@ use std::fmt;
 use super::{
     file::Section,
     shape::{Key, Lines, OPTIONAL, escape, find_reachable_types, index_version},
+    workflow,
 };
 
 /// The option of a state with serde's attribute of this name.
@@ -248,6 +249,9 @@ impl<'a> Comparison<'a> {
 
     /// Judges a line that differs, for all the uses of its type.
     fn judge(&self, key: &Key, old: Option<&str>, new: Option<&str>) -> (Verdict, String) {
+        if self.program.lines.contains_key(&Key::Option(workflow::MARK.to_owned())) {
+            return workflow::judge(key, old, new);
+        }
         let as_stored = match (old, new) {
             (Some(old), Some(new)) => self.judge_changed(key, old, new),
             (Some(old), None) => self.judge_removed(key, old),
@@ -636,7 +640,7 @@ fn outer_type(of: &str) -> &str {
 
 /// Tells whether two types differ only in numbers that `new` has more room for, as in `[u32]` and
 /// `[u64]`.
-fn is_wider(old: &str, new: &str) -> bool {
+pub(super) fn is_wider(old: &str, new: &str) -> bool {
     let is_mark = |character: char| !character.is_alphanumeric() && character != '_';
     // A collection of `u8` may be stored as bytes.
     let is_collection = old.contains(is_mark);

@@ -37,6 +37,7 @@ mod shape;
 mod tests;
 mod tracer;
 mod type_traces;
+pub(crate) mod workflow;
 
 /// When the file is written.
 #[derive(Clone, Copy, PartialEq, Eq)]

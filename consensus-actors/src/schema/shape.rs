@@ -54,7 +54,7 @@ pub(super) type Lines = SortedMap<Key, String>;
 pub(super) const OPTIONAL: &str = ", optional";
 
 /// The type of a state's events or items, or of a command's reply.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct EventType {
     pub(super) trace: fn(&mut TypeTraces) -> Format,
     pub(crate) to_json: ToJson,
@@ -110,6 +110,22 @@ pub(super) fn describe<S: StateMachine>(
     let defaults = defaults.into_iter();
     let defaults = defaults.map(|(of, name, text)| (Key::Default(escape(of), escape(name)), text));
     shape.lines.extend(defaults);
+    shape.lines
+}
+
+/// Traces the values of a workflow. Each is described as the argument of a command.
+pub(super) fn describe_values(values: &[(&str, &str, EventType)]) -> Lines {
+    let mut shape = Shape::default();
+    // A first signal is then a new argument, and not a new command.
+    for command in ["start", "signal", "answer", "end"] {
+        shape.lines.insert(Key::Command(command.to_owned()), String::new());
+    }
+    for (command, name, value) in values {
+        let format = (value.trace)(&mut shape.traces);
+        let text = shape.text(&format);
+        shape.lines.insert(Key::Argument((*command).to_owned(), escape(name)), text);
+    }
+    shape.add_types();
     shape.lines
 }
 
@@ -335,7 +351,7 @@ pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
     let mut next: VecDeque<String> = VecDeque::new();
     let mut places: Vec<&Key> = lines
         .keys()
-        .filter(|key| matches!(key, Key::Argument(..) | Key::State | Key::Events))
+        .filter(|key| matches!(key, Key::Argument(..) | Key::State | Key::Events | Key::Log))
         .collect();
     let mut replies = Some(lines.keys().filter(|key| matches!(key, Key::Reply(_))));
     loop {

@@ -507,3 +507,14 @@ fn strict_state_gets_no_field() {
     assert_eq!(worst_verdict(strict, ""), Some(Verdict::Safe));
     assert_eq!(worst_verdict("", strict), None, "an earlier file stays valid");
 }
+
+// Goal: a type keeps its locked name wherever it is used, so that an unchanged release has no change.
+#[test]
+fn types_keep_their_names_in_each_place() {
+    for place in ["state", "events", "log", "reply pay", "command pay.item"] {
+        let locked = lines(&format!("{place} = Item; Item.cents = u64"));
+        let renamed = lines(&format!("{place} = Entry; Entry.cents = u64"));
+        assert_eq!(restore_type_names(locked.clone(), &locked), locked);
+        assert_eq!(restore_type_names(renamed, &locked), locked);
+    }
+}

@@ -1,10 +1,10 @@
 //! One attempt at an operation, and what follows if it fails.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{cell::Cell, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{WallTime, internal::Backoff, saga::Retry};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{Either, LocalBoxFuture, select};
 use humantime::format_duration;
 use sha2::{Digest, Sha256};
 use twox_hash::XxHash3_64;
@@ -12,9 +12,11 @@ use twox_hash::XxHash3_64;
 #[cfg(test)]
 use super::wrong;
 use super::{
-    commands::Report,
-    history::{Finish, HistoryId, Occurrence, Outcome, Task},
+    commands::{Query, Report},
+    history::{Finish, HistoryId, Occurrence, Outcome, Stage, Task},
     limits::shortened,
+    runs::query,
+    step::StepResult,
 };
 use crate::{
     base::{
@@ -25,6 +27,7 @@ use crate::{
         pulse::Pulse,
     },
     group::calls::{pending_call::CallSink, source::Source},
+    saga::StepOutcome,
     surroundings::Surroundings,
 };
 
@@ -33,6 +36,9 @@ const RECHECKS: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_se
 
 /// The pauses before the next attempt at an operation that may have crashed its node.
 const AFTER_CRASHES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(3_600));
+
+/// An attempt watches its run only after this time, and waits as long after a failed watch.
+const WATCH_AFTER: Duration = Duration::from_millis(100);
 
 /// The task for which the function of a run is replayed.
 pub(super) struct Assignment {
@@ -47,6 +53,10 @@ pub(super) struct Assignment {
     /// That of the thread on which the function runs.
     pub(super) pulse: Arc<Pulse>,
     pub(super) surroundings: Surroundings,
+    /// Whether all replicas can read what release 0.1.4 does not know.
+    pub(super) has_switched: bool,
+    /// Whether the attempt has given up its work for a cancellation.
+    pub(super) is_interrupted: Cell<bool>,
 }
 
 impl Assignment {
@@ -79,6 +89,27 @@ impl Assignment {
         backoff.pause(earlier_failures) / 2 + backoff.jittered(earlier_failures, drawn) / 2
     }
 
+    /// Waits until the run is cancelled, or no longer counts this attempt.
+    async fn until_unwanted(&self) {
+        let Stage::Sent(ticket) = self.task.stage else { return std::future::pending().await };
+        let watch = async || -> Result<bool> {
+            let mut answers = query(&self.run, &Query::IsWanted { ticket }).watch().await?;
+            loop {
+                match answers.try_next().await? {
+                    Some(Some(true)) => {}
+                    Some(Some(false) | None) => return Ok(true),
+                    None => return Ok(false),
+                }
+            }
+        };
+        loop {
+            tokio::time::sleep(WATCH_AFTER).await;
+            if watch().await == Ok(true) {
+                return;
+            }
+        }
+    }
+
     pub(super) fn idempotency_key(&self, name: &str, occurrence: &Occurrence) -> String {
         let mut hash = Sha256::new();
         for text in [&self.family, self.key.as_str(), name] {
@@ -87,6 +118,9 @@ impl Assignment {
         }
         for number in [self.history.origin, occurrence.restart, occurrence.earlier] {
             hash.update(number.to_le_bytes());
+        }
+        if occurrence.reruns > 0 {
+            hash.update(occurrence.reruns.to_le_bytes());
         }
         mutant! { wrong::adds_time_to_key(&mut hash, self.sent_at) }
         hex::encode(&hash.finalize()[..16])
@@ -111,6 +145,22 @@ impl StepCx {
     /// with the same number.
     pub fn attempt(&self) -> u32 {
         self.assignment.task.attempts.failures.saturating_add(1)
+    }
+
+    /// Runs long work, and drops it if the run is cancelled or abandoned meanwhile:
+    /// `async |step| step.unless_cancelled(encode(&film)).await`. If the step's code returns this
+    /// outcome then, the step returns [`Stop::Interrupted`](super::Stop::Interrupted).
+    pub async fn unless_cancelled<R: StepResult>(
+        &self,
+        work: impl Future<Output = R>,
+    ) -> StepOutcome<R::Value> {
+        match select(pin!(work), pin!(self.assignment.until_unwanted())).await {
+            Either::Left((result, _)) => result.into_outcome(),
+            Either::Right(_) => {
+                self.assignment.is_interrupted.set(true);
+                StepOutcome::unknown("the attempt was dropped")
+            }
+        }
     }
 }
 
@@ -171,6 +221,11 @@ impl Action<'_> {
         };
         let outcome = match attempted {
             Ok(outcome) => outcome,
+            Err(Setback::Passing(error))
+                if assignment.is_interrupted.get() && assignment.has_switched =>
+            {
+                Outcome::Interrupted(shortened(&error))
+            }
             Err(Setback::Passing(error)) => policy.after_failure(assignment, &error)?,
             Err(Setback::Lasting(error)) => return Err(assignment.stuck_until_corrected(&error)),
             Err(Setback::Final(error)) => {

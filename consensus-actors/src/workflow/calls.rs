@@ -130,7 +130,7 @@ fn request<'a, T: Serialize + DeserializeOwned>(
         encode_result: encode_argument::<T>,
     };
     let deadline = key_lifetime.map(|lifetime| Deadline::After(repeatable_for(lifetime)));
-    Request { kind, name, deadline, action: Some(action) }
+    Request { action: Some(action), ..Request::new(kind, name, deadline) }
 }
 
 /// Returns for how long attempts may begin. Half of the remaining lifetime is for the last attempt,

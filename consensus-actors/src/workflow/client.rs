@@ -1,13 +1,17 @@
 //! How Rust code starts and steers runs: through a client, or through the messages of a command.
 
+use std::marker::PhantomData;
+
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     commands::{Command, Query, Receipt, Refusal},
-    definition::{Signal, SignalType, Workflow},
+    definition::{Signal, SignalType, Workflow, encode_input},
     history::Ending,
     limits::encode_value,
+    progress::Shown,
+    questions::{Asking, Question},
     runs::{BulkOrder, Runs, query, wait_for_end},
     state::{BY_STATUS, BY_VERSION, Run, RunCommand},
     view::{Description, Status, Summary},
@@ -47,7 +51,7 @@ impl<W: Workflow> TypedClient<Run<W>> for RunClient<W> {
 impl<W: Workflow> RunClient<W> {
     /// Starts the run. A repeat with the same input changes nothing, and another input is refused.
     pub fn start(&self, input: W) -> Call<Result<Receipt, Refusal>, MayRefuse> {
-        self.send(encode_value(&input).map(Command::start))
+        self.send(encode_input(&input).map(Command::start))
     }
 
     /// Sends a signal, which the run keeps until it receives it. The reply is [`Receipt::Kept`]
@@ -59,8 +63,38 @@ impl<W: Workflow> RunClient<W> {
         value: T,
     ) -> Call<Result<Receipt, Refusal>, MayRefuse> {
         let name = signal.name.to_owned();
-        let value = encode_value(&value).and_then(|value| check_signal(W::SIGNALS, &name, value));
+        let value =
+            encode_value(&value).and_then(|value| check_signal(W::SIGNALS, &name, value, false));
         self.send(value.map(|value| Command::Signal { name, value }))
+    }
+
+    /// Sends a question, and waits until the function answers it.
+    pub fn ask<T: Serialize + DeserializeOwned, A>(
+        &self,
+        question: Question<T, A>,
+        value: T,
+    ) -> Asking<A> {
+        let name = question.signal.name.to_owned();
+        let value =
+            encode_value(&value).and_then(|value| check_signal(W::SIGNALS, &name, value, true));
+        let call = self.send(value.map(|value| Command::Ask { name, value }));
+        Asking { run: self.0.sink(), call, answer: PhantomData }
+    }
+
+    /// Returns what the function has last passed to [`Flow::show`](super::Flow::show), if anything.
+    pub fn progress<T: DeserializeOwned>(&self) -> Call<Option<Shown<T>>, Reads> {
+        query(&self.0.sink(), &Query::Progress {})
+    }
+
+    /// Lets the run begin no attempt and no operation until [`resume`](Self::resume). The result of a
+    /// running attempt counts, and its children go on.
+    pub fn pause(&self) -> Call<Result<Receipt, Refusal>> {
+        self.send(Ok(Command::Pause {}))
+    }
+
+    /// Lets a paused run go on.
+    pub fn resume(&self) -> Call<Result<Receipt, Refusal>> {
+        self.send(Ok(Command::Resume {}))
     }
 
     /// Lets the run's present wait, or else its next operation, return
@@ -75,7 +109,8 @@ impl<W: Workflow> RunClient<W> {
         self.send(Ok(Command::CancelNow {}))
     }
 
-    /// Repeats the open operations now, with the same idempotency keys.
+    /// Repeats the open operations now, with the same idempotency keys. A failed run goes on from the
+    /// operations that have made it fail.
     pub fn retry(&self) -> Call<Result<Receipt, Refusal>> {
         self.send(Ok(Command::Retry { force: false }))
     }
@@ -126,12 +161,7 @@ impl<W: Workflow> RunClient<W> {
     /// # Errors
     /// [`Code::UnknownRun`], and the errors of a [watch](Call::watch). You can then wait again.
     pub async fn wait(&self) -> Result<Ending<W::Output>> {
-        Ok(match wait_for_end(&self.0.sink()).await? {
-            Ending::Completed(output) => Ending::Completed(decode(&output)?),
-            Ending::Failed(reason) => Ending::Failed(reason),
-            Ending::Cancelled => Ending::Cancelled,
-            Ending::Abandoned => Ending::Abandoned,
-        })
+        wait_for_end(&self.0.sink()).await?.try_map(|output| decode(&output))
     }
 
     fn send<R, K>(&self, command: Result<Command>) -> Call<R, K> {
@@ -143,10 +173,22 @@ impl<W: Workflow> RunClient<W> {
 }
 
 /// Refuses a value that the workflow could not read as the signal of this name.
-fn check_signal(declared: &[SignalType], name: &str, value: Bytes) -> Result<Bytes> {
+fn check_signal(
+    declared: &[SignalType],
+    name: &str,
+    value: Bytes,
+    is_question: bool,
+) -> Result<Bytes> {
     let Some(signal) = declared.iter().find(|signal| signal.name == name) else { return Ok(value) };
-    (signal.check)(&value).map(|()| value).map_err(|error| {
-        let message = format!("the workflow's signal {name:?} has another type, so use the constant in its `SIGNALS`: {error}");
+    let checked = match signal.answer {
+        Some(_) if !is_question => Err("it is a question".to_owned()),
+        None if is_question => Err("it is no question".to_owned()),
+        Some(_) | None => (signal.check)(&value),
+    };
+    checked.map(|()| value).map_err(|error| {
+        let message = format!(
+            "the workflow cannot read this as its signal {name:?}; see its `SIGNALS`: {error}"
+        );
         Error::new(Code::InvalidArgument, message)
     })
 }
@@ -178,6 +220,30 @@ impl<W: Workflow> Family<Run<W>> {
     /// Those of any call. Some runs may have been retried, so call it again.
     pub async fn retry_all(&self) -> Result<usize> {
         Runs::of_family(self).order_all(BulkOrder::RetryStuck).await
+    }
+
+    /// Does the same for all failed runs.
+    ///
+    /// # Errors
+    /// Those of [`retry_all`](Self::retry_all).
+    pub async fn retry_all_failed(&self) -> Result<usize> {
+        Runs::of_family(self).order_all(BulkOrder::RetryFailed).await
+    }
+
+    /// Pauses all runs that are under way, and returns their number. Later runs are not paused.
+    ///
+    /// # Errors
+    /// Those of any call. Some runs may have been paused, so call it again.
+    pub async fn pause_all(&self) -> Result<usize> {
+        Runs::of_family(self).order_all(BulkOrder::Pause).await
+    }
+
+    /// Resumes all paused runs, and returns their number.
+    ///
+    /// # Errors
+    /// Those of any call. Some runs may have been resumed, so call it again.
+    pub async fn resume_all(&self) -> Result<usize> {
+        Runs::of_family(self).order_all(BulkOrder::Resume).await
     }
 }
 

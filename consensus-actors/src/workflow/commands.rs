@@ -4,9 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_core::is_default;
 use serde::{Deserialize, Serialize};
 
-use super::history::{Ending, Finish, HistoryId, Planned};
+use super::{
+    brood::{ChildOrder, Parent},
+    history::{Ending, Finish, HistoryId, LastOperations, Planned},
+};
 use crate::base::error::{Code, Error};
 
 /// `tools.rs` describes each of them.
@@ -49,6 +53,26 @@ pub(super) enum Command {
         report: Report,
     },
     Wake {},
+    Ask {
+        name: String,
+        value: Bytes,
+    },
+    Pause {},
+    Resume {},
+    StartChild {
+        input: Bytes,
+        origin: u64,
+        parent: Parent,
+    },
+    TellChild {
+        parent: Parent,
+        order: ChildOrder,
+    },
+    ChildEnded {
+        wait: u64,
+        member: usize,
+        ending: Ending<Bytes>,
+    },
 }
 
 impl Command {
@@ -69,6 +93,9 @@ pub(super) enum Query {
     Describe {},
     EncodedEnding {},
     Load { ticket: Option<u64> },
+    Progress {},
+    EncodedAnswer { question: u64 },
+    IsWanted { ticket: u64 },
 }
 
 /// What the executor has found out about a task.
@@ -77,7 +104,15 @@ pub(super) enum Query {
 pub(super) enum Report {
     /// The task is done. A mere replay has no `finish`. There is no `next` if concurrent steps were
     /// still open, or if the code after the operation has failed.
-    Done { finish: Option<Finish>, next: Option<Next> },
+    Done {
+        finish: Option<Finish>,
+        next: Option<Box<Next>>,
+        /// It counts only together with `next`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        said: Box<Said>,
+    },
+    /// The run is paused, so no attempt was made.
+    Deferred,
     /// The attempt has failed, and is repeated after the pause.
     Failed { error: String, pause: Duration },
     /// The node has crashed, and an attempt with this ticket may have been the cause.
@@ -93,8 +128,24 @@ pub(super) enum Report {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Next {
     Begin(Vec<Planned>),
-    Restart { input: Bytes },
-    End { ending: Ending<Bytes>, keep_for: Duration },
+    Restart {
+        input: Bytes,
+    },
+    End {
+        ending: Ending<Bytes>,
+        keep_for: Duration,
+        /// Where a retry would go on, if the run has failed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        last_operations: Option<LastOperations>,
+    },
+}
+
+/// What the function has shown and answered after the last recorded operation.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Said {
+    pub(super) progress: Option<Bytes>,
+    /// The number of each question, with its answer.
+    pub(super) answers: Vec<(u64, Bytes)>,
 }
 
 pub(super) type Reply = Result<Receipt, Refusal>;
@@ -106,7 +157,7 @@ pub(super) type Reply = Result<Receipt, Refusal>;
 pub enum Receipt {
     /// The command has taken effect.
     Accepted,
-    /// The run was already started with this input, already cancelled, or not held.
+    /// The run was already started with this input, already cancelled or paused, or not held or paused.
     Unchanged,
     /// The run has ended, or an operator's order has found no run.
     Ignored,
@@ -116,6 +167,8 @@ pub enum Receipt {
     Kept,
     /// `skip` has dropped a signal, and the run waits for the next one. The given result is not used.
     SignalDropped,
+    /// The run has the question, and gives it this number.
+    Asked(u64),
 }
 
 /// Why a run has refused a command. Nothing has changed.
@@ -159,6 +212,27 @@ pub enum Refusal {
          if that was cancelled too, use `workflow cancel --now`, and otherwise `workflow release --force`"
     )]
     CancelledWhileHeld,
+    /// A question has found no run that is under way.
+    #[error("no run with this key is under way, so none can answer; see `workflow show`")]
+    NotUnderWay,
+    /// The failed run is a child.
+    #[error(
+        "the run's parent knows that it has failed; retry the parent, which retries its failed \
+         children, or add `--force` to run the child alone"
+    )]
+    ParentHasEnding,
+    /// The failed run has carried out further operations after the one that has failed, or was cancelled.
+    #[error(
+        "the run has cleaned up after its failure, or was cancelled, so it cannot go on; start a run \
+         with a new key"
+    )]
+    WentOnAfterFailure,
+    /// The step that has given up began so long ago that its receiver may have forgotten its key.
+    #[error(
+        "the step may have taken effect over 18 hours ago, so its idempotency key may have expired; \
+         check its receiver, and then add `--force`"
+    )]
+    GaveUpLongAgo,
 }
 
 impl From<Refusal> for Error {
@@ -167,11 +241,14 @@ impl From<Refusal> for Error {
             Refusal::OtherInput => Code::KeyReused,
             Refusal::TooLarge => Code::TooLarge,
             Refusal::TooManySignals => Code::Busy,
-            Refusal::NeverStarted => Code::UnknownRun,
+            Refusal::NeverStarted | Refusal::NotUnderWay => Code::UnknownRun,
             Refusal::Held
             | Refusal::NeedsForce
             | Refusal::KeysMayHaveExpired
             | Refusal::CancelledWhileHeld
+            | Refusal::ParentHasEnding
+            | Refusal::WentOnAfterFailure
+            | Refusal::GaveUpLongAgo
             | Refusal::WrongPosition => Code::OrderRefused,
         };
         Self::new(code, refusal.to_string())

@@ -1,19 +1,23 @@
 //! What a program defines: a workflow, and its signals.
 
-use std::{fmt, time::Duration};
+use std::{any::type_name, fmt, path::Path, time::Duration};
 
 use bytes::Bytes;
+use consensus_core::server::Limits;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     flow::Flow,
-    limits::NAME_BYTES_MAX,
+    limits::{NAME_BYTES_MAX, encode_value},
     tools::encode_argument,
     values::{Reader, read_stored},
 };
 use crate::{
-    base::{arguments::RawArgument, error::Result},
-    schema::{Schemas, deterministic::Deterministic},
+    base::{
+        arguments::RawArgument,
+        error::{Code, Error, Result},
+    },
+    schema::{self, EventType, Schemas, deterministic::Deterministic},
 };
 
 /// An async function that survives crashes. The implementing type is the input of a run.
@@ -24,7 +28,7 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
     /// What the operations need, such as families and the clients of other systems.
     type Services: Send + Sync + 'static;
 
-    /// The signals that callers may send over HTTP and from the command line:
+    /// The signals and questions that callers may send over HTTP and from the command line:
     /// `&[APPROVAL.declared()]`. Rust code can also send other signals.
     const SIGNALS: &'static [SignalType] = &[];
 
@@ -39,11 +43,40 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
     /// of each tenant that has an even share of that number.
     const BACKLOG_MAX: usize = 10_000;
 
-    /// Returns how many operations with this name run at once in each group of the family. The
-    /// number counts as at least 1 and at most 1,024.
-    fn concurrency(name: &str) -> usize {
+    /// Whether `start` begins a new run under the key of one that has ended. Replicas would differ if
+    /// a release changed it.
+    #[doc(hidden)]
+    const REPLACES_ENDED_RUN: bool = false;
+
+    /// Returns how many operations with this name each group of the family runs. Default: 64 at once.
+    fn limits(name: &str) -> Limits {
         let _ = name;
-        64
+        Limits::default()
+    }
+
+    /// Checks an input before `start` or [`Flow::child`] sends it. The message `Start` is not checked.
+    ///
+    /// # Errors
+    /// What is wrong with the input. The caller gets it with [`Code::InvalidArgument`].
+    fn check_input(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Compares the input, the output, [`SIGNALS`](Self::SIGNALS) and [`VERSION`](Self::VERSION) with
+    /// a lock file. Call it in a test. With `UPDATE_STATE_LOCK=1` in the environment, it writes the file.
+    ///
+    /// # Panics
+    /// If anything has changed. The message lists each change, and what makes it safe.
+    fn check_lock(file: impl AsRef<Path>) {
+        let mut values = vec![
+            ("start", "input", EventType::of::<Self>()),
+            ("end", "output", EventType::of::<Self::Output>()),
+        ];
+        for SignalType { name, value, answer, .. } in Self::SIGNALS {
+            values.push(("signal", name, *value));
+            values.extend(answer.map(|answer| ("answer", *name, answer.value)));
+        }
+        schema::workflow::check(type_name::<Self>(), Self::VERSION, &values, file.as_ref());
     }
 
     /// Carries out a run.
@@ -56,6 +89,12 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
         flow: &mut Flow,
         services: &Self::Services,
     ) -> impl Future<Output = Result<Self::Output, Stop>>;
+}
+
+/// Checks an input, and encodes it as a run stores it.
+pub(super) fn encode_input<W: Workflow>(input: &W) -> Result<Bytes> {
+    input.check_input().map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+    encode_value(input)
 }
 
 /// Why an operation has no result. If the function returns it, the run ends without an output.
@@ -136,16 +175,27 @@ impl<T: Serialize + DeserializeOwned + Deterministic> Signal<T> {
             encode: encode_argument::<T>,
             check: |value| read_stored::<T>(value, true).map(drop),
             schema: Schemas::of_type::<T>,
+            value: EventType::of::<T>(),
+            answer: None,
         }
     }
 }
 
-/// The name and the type of a signal, for [`Workflow::SIGNALS`].
+/// The name and the type of a signal or a question, for [`Workflow::SIGNALS`].
 #[derive(Clone, Copy, Debug)]
 pub struct SignalType {
     pub(super) name: &'static str,
     pub(super) encode: fn(&str, RawArgument<'_>) -> Result<Bytes>,
     /// Checks that an encoded value has the signal's type.
     pub(super) check: fn(&[u8]) -> Result<(), String>,
+    pub(super) schema: fn(&mut Schemas) -> serde_json::Value,
+    pub(super) value: EventType,
+    /// Set if it is a question.
+    pub(super) answer: Option<AnswerType>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnswerType {
+    pub(super) value: EventType,
     pub(super) schema: fn(&mut Schemas) -> serde_json::Value,
 }

@@ -10,15 +10,19 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{GroupId, Outcome, WallTime, effects::Item};
+use consensus_core::{
+    GroupId, Outcome, WallTime,
+    effects::Item,
+    server::{COMMAND_BYTES_MAX, Limits},
+};
 
 use super::{
     attempt::Assignment,
     commands::{Command, Next, Query, Report},
     definition::{Stop, Workflow},
     flow::Flow,
-    history::{Ending, History, Task},
-    limits::{encode_value, shortened},
+    history::{Ending, Finish, History, Task},
+    limits::{LAUNCH_BYTES_MAX, SAID_BYTES_MAX, encode_value, shortened},
     record::REPLAY_SINK,
     replay::{Halt, Replay, drive},
     runs::{Runs, query},
@@ -41,7 +45,7 @@ use crate::{
         },
         delivery::WorkflowSinks,
     },
-    node::{Node, extensions::sinks::CONCURRENCY_MAX},
+    node::Node,
     replicated::family::Family,
     surroundings::Surroundings,
 };
@@ -55,6 +59,14 @@ const BLOCKS_THREAD: &str = "the code blocks its thread or loops endlessly; depl
 /// A caller that waits must have the time to see the end of a run.
 const KEEP_FOR_MIN: Duration = Duration::from_secs(1);
 
+/// A longer result gets a report of its own.
+const RESULT_BEFORE_CHILDREN_MAX: usize = 16 << 10;
+
+const _: () = assert!(
+    LAUNCH_BYTES_MAX + SAID_BYTES_MAX + RESULT_BEFORE_CHILDREN_MAX + (16 << 10) < COMMAND_BYTES_MAX,
+    "a report with children must fit into a command"
+);
+
 /// The function of a workflow, with its services.
 type Function = Box<dyn Fn(Replay) -> LocalFuture<Halt> + Send + Sync>;
 
@@ -62,7 +74,7 @@ struct Executor {
     family: Arc<str>,
     runs: Runs,
     function: Function,
-    concurrency: fn(&str) -> usize,
+    limits: fn(&str) -> Limits,
     surroundings: Surroundings,
     threads: Mutex<Threads>,
 }
@@ -82,15 +94,10 @@ impl Node {
         let services = Arc::new(services);
         let function: Function =
             Box::new(move |replay| Box::pin(run_function::<W>(replay, Arc::clone(&services))));
-        self.add_executor(Runs::of_family(runs), function, W::concurrency)
+        self.add_executor(Runs::of_family(runs), function, W::limits)
     }
 
-    fn add_executor(
-        &self,
-        runs: Runs,
-        function: Function,
-        concurrency: fn(&str) -> usize,
-    ) -> Result {
+    fn add_executor(&self, runs: Runs, function: Function, limits: fn(&str) -> Limits) -> Result {
         let groups = &self.shared.groups;
         let roots: Vec<GroupId> = runs.hosted_roots().collect();
         if roots.first().is_none_or(|root| groups.find_workflow(*root).is_some()) {
@@ -104,7 +111,7 @@ impl Node {
             family: runs.name().into(),
             runs,
             function,
-            concurrency,
+            limits,
             surroundings: self.shared.surroundings.clone(),
             threads: Mutex::default(),
         });
@@ -133,15 +140,15 @@ async fn run_function<W: Workflow>(replay: Replay, services: Arc<W::Services>) -
         Err(Stop::Cancelled) => Ending::Cancelled,
         Err(stop) => Ending::Failed(shortened(&stop.to_string())),
     };
-    flow.replay.leave("the end of the function", Next::End { ending, keep_for: W::KEEP_FOR })
+    let has_failed = matches!(ending, Ending::Failed(_));
+    let last_operations = flow.replay.last_operations().filter(|_| has_failed);
+    let end = Next::End { ending, keep_for: W::KEEP_FOR, last_operations };
+    flow.replay.leave("the end of the function", end)
 }
 
 impl WorkflowSinks for Executor {
-    fn concurrency(&self, name: &str) -> usize {
-        if name == REPLAY_SINK {
-            return REPLAY_CONCURRENCY;
-        }
-        (self.concurrency)(name).clamp(1, CONCURRENCY_MAX)
+    fn limits(&self, name: &str) -> Limits {
+        if name == REPLAY_SINK { Limits::at_once(REPLAY_CONCURRENCY) } else { (self.limits)(name) }
     }
 
     fn call(self: Arc<Self>, message: Item, may_have_crashed_node: bool) -> LocalFuture<Handled> {
@@ -160,7 +167,7 @@ impl WorkflowSinks for Executor {
             // Each further replay would block another thread, so only an operator starts one.
             let report = Report::Parked { error: BLOCKS_THREAD.to_owned(), needs_force: false };
             tracing::warn!(%workflow, key = ?message.key_text(), error = BLOCKS_THREAD, "a run is stuck");
-            encode(&Command::Report { ticket: decode(message.value())?, report }).map(Some)
+            encode_report(decode(message.value())?, report)
         })
     }
 }
@@ -176,20 +183,28 @@ async fn handle(
     let loaded = executor.load(&message.key_text(), Some(ticket), message.time(), pulse).await?;
     let Some(replay) = loaded else { return Ok(None) };
     let assignment = Rc::clone(&replay.assignment);
+    if assignment.task.is_run_paused {
+        return encode_report(ticket, Report::Deferred);
+    }
     // A crash leaves no report. Without this one, the run would crash each restarted node at once.
     if may_have_crashed_node {
-        return encode(&Command::Report { ticket, report: assignment.interrupted() }).map(Some);
+        return encode_report(ticket, assignment.interrupted());
     }
-    let progress = Rc::clone(&replay.progress);
+    let exchange = Rc::clone(&replay.exchange);
     let function = (executor.function)(replay);
     // A step that hangs must not keep the threads of a stopped node alive.
     drop(executor);
 
-    let halt = as_program("workflow", drive(function, &progress)).await;
-    let report = match (progress.finish.take(), halt) {
-        (finish, Halt::Reached(next)) => Report::Done { finish, next: Some(next) },
+    let halt = as_program("workflow", drive(function, &exchange)).await;
+    let report = match (exchange.finish.take(), halt) {
+        (finish, Halt::Reached(next)) if has_room(finish.as_ref(), &next) => Report::Done {
+            finish,
+            next: Some(Box::new(next)),
+            said: Box::new(exchange.said.take()),
+        },
         // The result must be recorded even if the code after it fails. The next replay reports that.
-        (finish @ Some(_), _) => Report::Done { finish, next: None },
+        (finish @ Some(_), _) => Report::Done { finish, next: None, said: Box::default() },
+        (None, Halt::Reached(_)) => unreachable!("a report without a result has room"),
         (None, Halt::Unsuccessful(report)) => report,
         (None, Halt::Fault(error)) => assignment.stuck_until_corrected(&error),
         (None, Halt::Waiting) => assignment.stuck_until_corrected(
@@ -201,7 +216,19 @@ async fn handle(
     {
         tracing::warn!(workflow = %assignment.family, key = ?assignment.key, error, "a run is stuck");
     }
+    encode_report(ticket, report)
+}
+
+fn encode_report(ticket: u64, report: Report) -> Handled {
     encode(&Command::Report { ticket, report }).map(Some)
+}
+
+/// Returns whether a report has room for a result besides the children after it.
+fn has_room(finish: Option<&Finish>, next: &Next) -> bool {
+    let Next::Begin(operations) = next else { return true };
+    let starts_children = operations.iter().any(|planned| planned.children.is_some());
+    !starts_children
+        || finish.is_none_or(|finish| finish.outcome.bytes() <= RESULT_BEFORE_CHILDREN_MAX)
 }
 
 impl Executor {
@@ -223,10 +250,12 @@ impl Executor {
             key: key.to_owned(),
             run,
             history: history.id,
+            has_switched: history.has_present_rules() || task.is_after_switch,
             task,
             sent_at,
             pulse,
             surroundings: self.surroundings.clone(),
+            is_interrupted: false.into(),
         };
         Ok(Some(Replay::new(Rc::new(assignment), history)))
     }
@@ -246,8 +275,8 @@ pub(crate) async fn find_mismatch(
     let Some(replay) = executor.load(key, None, WallTime::default(), Arc::default()).await? else {
         return Ok(None);
     };
-    let progress = Rc::clone(&replay.progress);
-    Ok(match drive((executor.function)(replay), &progress).await {
+    let exchange = Rc::clone(&replay.exchange);
+    Ok(match drive((executor.function)(replay), &exchange).await {
         Halt::Fault(error) => Some(error),
         Halt::Reached(_) | Halt::Waiting | Halt::Unsuccessful(_) => None,
     })

@@ -69,9 +69,9 @@ impl Flow {
     }
 
     /// Takes the oldest unread signal of this name, or waits for one. Add
-    /// [`within`](Receive::within) for a time limit.
-    pub fn receive<T>(&mut self, signal: Signal<T>) -> Receive<'_, T> {
-        Receive { flow: self, signal }
+    /// [`within`](Receive::within) for a time limit. It also takes a [`Question`](super::Question).
+    pub fn receive<T>(&mut self, signal: impl Into<Signal<T>>) -> Receive<'_, T> {
+        Receive { flow: self, signal: signal.into() }
     }
 
     /// Runs operations that must not stop halfway, such as a clean-up. A cancellation waits for the
@@ -104,7 +104,7 @@ impl Flow {
         name: &'static str,
         deadline: Option<Deadline>,
     ) -> Outcome {
-        self.perform(Request { kind, name, deadline, action: None }).await
+        self.perform(Request::new(kind, name, deadline)).await
     }
 
     pub(super) async fn perform(&mut self, request: Request<'_>) -> Outcome {
@@ -133,10 +133,9 @@ impl Flow {
             Outcome::Cancelled => return Err(Stop::Cancelled),
             Outcome::Elapsed => "it has timed out, but the code sets no time limit".to_owned(),
             Outcome::Refused(_) => "it is a refusal".to_owned(),
+            Outcome::Signal(_) | Outcome::Children(_) => "it is that of another kind".to_owned(),
         };
-        let or_drop = self.replay.droppable_signal().map_or_else(String::new, |position| {
-            format!(", or drop the signal with `workflow skip NAME KEY {position}`")
-        });
+        let or_drop = self.replay.advice_to_drop_signal();
         let error = format!(
             "the recorded result of {name:?} is no `{}`, so deploy code that can read it{or_drop}: {reason}",
             type_name::<T>()

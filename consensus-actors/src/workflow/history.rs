@@ -6,6 +6,8 @@ use bytes::Bytes;
 use consensus_core::{WallTime, is_default};
 use serde::{Deserialize, Serialize};
 
+use super::{brood::Launch, definition::Stop};
+
 /// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -25,12 +27,21 @@ pub enum Kind {
     Signal,
     /// The function is replayed to find its next operation. This never enters the history.
     Replay,
+    /// [`Flow::select`](super::Flow::select).
+    Select,
+    /// [`Flow::child`](super::Flow::child) or [`Flow::children`](super::Flow::children).
+    Children,
 }
 
 impl Kind {
     /// Returns whether the run's own commands end the operation, without the user's code.
     pub(super) fn is_wait(self) -> bool {
-        matches!(self, Self::Sleep | Self::Signal)
+        matches!(self, Self::Sleep | Self::Signal | Self::Select | Self::Children)
+    }
+
+    /// Returns whether the operation has an idempotency key. That of children is their origin.
+    fn has_key(self) -> bool {
+        !self.is_wait() || self == Self::Children
     }
 
     /// Describes an operation in a sentence.
@@ -42,6 +53,9 @@ impl Kind {
             Self::Saga => format!("the saga {name:?}"),
             Self::Sleep => "a sleep".to_owned(),
             Self::Signal => format!("the signal {name:?}"),
+            Self::Select if name.is_empty() => "the first of several events".to_owned(),
+            Self::Select => format!("the first of the signals {name}"),
+            Self::Children => format!("the children {name:?}"),
             Self::Replay => "a replay of the function".to_owned(),
         }
     }
@@ -68,6 +82,19 @@ pub(super) struct Planned {
     pub(super) deadline: Option<Deadline>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_uncancellable: bool,
+    /// The signals of a `select`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) signals: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) children: Option<Launch>,
+}
+
+/// The operations that a function has last run together.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct LastOperations {
+    /// The position of the first one.
+    pub(super) first: usize,
+    pub(super) is_uncancellable: bool,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -92,13 +119,20 @@ pub(super) enum Outcome {
     /// A sleep, or the time limit for a signal, is over.
     Elapsed,
     Cancelled,
+    /// The name and the value of the signal that has ended a `select`.
+    Signal(Box<(String, Bytes)>),
+    /// The encoded [`Brood`](super::brood::Brood), whose members have all ended.
+    Children(Bytes),
 }
 
 impl Outcome {
     /// Returns what counts towards the size of a history.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Value(encoded) | Self::Refused(encoded) => encoded.len(),
+            Self::Value(encoded) | Self::Refused(encoded) | Self::Children(encoded) => {
+                encoded.len()
+            }
+            Self::Signal(signal) => signal.0.len() + signal.1.len(),
             Self::Rejected(cause) | Self::GaveUp(cause) | Self::Interrupted(cause) => cause.len(),
             Self::Elapsed | Self::Cancelled => 0,
         }
@@ -116,6 +150,9 @@ pub(super) struct Finish {
 pub(super) struct Entry {
     pub(super) operation: Operation,
     pub(super) finish: Option<Finish>,
+    /// How often an operator has retried it after a refusal. Each time it gets a new idempotency key.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) reruns: u32,
 }
 
 /// All that the function of a run may depend on.
@@ -155,21 +192,24 @@ impl Carried {
 }
 
 /// Tells an operation from the other ones of its name in its run.
+#[derive(Default)]
 pub(super) struct Occurrence {
     pub(super) restart: u64,
     /// The number of those that have come before it since that restart.
     pub(super) earlier: u64,
+    pub(super) reruns: u32,
 }
 
 impl History {
     pub(super) fn occurrence(&self, position: usize, name: &str) -> Occurrence {
         let names = self.names_before(position);
         let mut earlier = names.filter(|earlier| *earlier == name).count() as u64;
+        let reruns = self.entries.get(position).map_or(0, |entry| entry.reruns);
         let Some(Carried { first_restart, counts }) = &self.carried else {
-            return Occurrence { restart: self.id.restarts, earlier };
+            return Occurrence { restart: self.id.restarts, earlier, reruns };
         };
         earlier += counts.get(name).copied().unwrap_or(0);
-        Occurrence { restart: *first_restart, earlier }
+        Occurrence { restart: *first_restart, earlier, reruns }
     }
 
     /// Returns what the next history carries, if this one carries anything.
@@ -184,7 +224,7 @@ impl History {
     /// Returns the names of the earlier operations that have idempotency keys.
     fn names_before(&self, position: usize) -> impl Iterator<Item = &str> {
         let operations = self.entries[..position].iter().map(|entry| &entry.operation);
-        operations.filter(|operation| !operation.kind.is_wait()).map(|operation| &*operation.name)
+        operations.filter(|operation| operation.kind.has_key()).map(|operation| &*operation.name)
     }
 
     /// Returns whether the history has begun under the present rules.
@@ -247,6 +287,16 @@ pub(super) struct Task {
     /// Whether the run was cancelled after the ticket of this step was sent.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_cancelled: bool,
+    /// Whether its ticket was sent after all members had left release 0.1.4, although its history has
+    /// begun before.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_after_switch: bool,
+    /// Whether the run is paused. Only the copy for a replay has this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_run_paused: bool,
+    /// See [`Planned::signals`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) signals: Box<[String]>,
     pub(super) stage: Stage,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) attempts: Attempts,
@@ -265,7 +315,8 @@ pub(super) enum Stage {
     /// Its message has this ticket. Only a report with this ticket counts.
     Sent(u64),
     /// It gets another attempt at this time.
-    Paused(WallTime),
+    #[serde(rename = "paused")]
+    BackingOff(WallTime),
     /// It gets another attempt only from an operator, who must force that if it would repeat an effect.
     Parked { needs_force: bool },
 }
@@ -286,7 +337,7 @@ impl Task {
     pub(super) fn wakes_at(&self) -> Option<WallTime> {
         match self.stage {
             Stage::Waiting => self.deadline,
-            Stage::Paused(until) => Some(until),
+            Stage::BackingOff(until) => Some(until),
             Stage::Ready | Stage::Sent(_) | Stage::Parked { .. } => None,
         }
     }
@@ -296,6 +347,7 @@ impl Task {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
+#[must_use = "the run may have failed"]
 pub enum Ending<T> {
     /// The function has returned this output.
     Completed(T),
@@ -305,4 +357,31 @@ pub enum Ending<T> {
     Cancelled,
     /// An operator has ended the run without any clean-up.
     Abandoned,
+}
+
+impl<T> Ending<T> {
+    /// Returns the output of a child, for a parent that cannot go on without it.
+    ///
+    /// # Errors
+    /// [`Stop::Cancelled`] if the child was cancelled, and otherwise [`Stop::Failed`].
+    pub fn output(self) -> Result<T, Stop> {
+        match self {
+            Self::Completed(output) => Ok(output),
+            Self::Failed(reason) => Err(Stop::Failed(format!("a child has failed: {reason}"))),
+            Self::Cancelled => Err(Stop::Cancelled),
+            Self::Abandoned => Err(Stop::failed("a child was abandoned")),
+        }
+    }
+
+    pub(super) fn try_map<U, E>(
+        self,
+        read: impl FnOnce(T) -> Result<U, E>,
+    ) -> Result<Ending<U>, E> {
+        Ok(match self {
+            Self::Completed(output) => Ending::Completed(read(output)?),
+            Self::Failed(reason) => Ending::Failed(reason),
+            Self::Cancelled => Ending::Cancelled,
+            Self::Abandoned => Ending::Abandoned,
+        })
+    }
 }

@@ -18,6 +18,38 @@ pub(super) const VALUE_BYTES_MAX: usize = 256 << 10;
 pub(super) const OPERATIONS_MAX: usize = 1_000;
 pub(super) const HISTORY_BYTES_MAX: usize = 1 << 20;
 
+/// The results of a history at most: an operation that begins below the limit has room for its own.
+pub(super) const RESULT_BYTES_MAX: usize = HISTORY_BYTES_MAX + VALUE_BYTES_MAX;
+
+/// The children of one operation. Their keys and inputs travel in one report.
+pub(super) const CHILDREN_MAX: usize = 10_000;
+pub(super) const LAUNCH_BYTES_MAX: usize = 850 << 10;
+
+/// What the ending of a child takes in a history, besides its key and its output or reason.
+pub(super) const CHILD_OVERHEAD_BYTES: usize = 20;
+
+/// What a parent keeps of the reasons for which the children of one operation have failed.
+pub(super) const CHILD_REASON_BYTES_MAX: usize = 64 << 10;
+
+/// Each message between a parent and a child has the parent's key.
+pub(super) const PARENT_KEY_BYTES_MAX: usize = 1 << 10;
+
+/// The ancestors of a run. This ends a recursion that has no end of its own.
+pub(super) const DEPTH_MAX: u32 = 100;
+
+/// The signals of one `select`.
+pub(super) const SELECTED_SIGNALS_MAX: usize = 64;
+
+/// The progress and the answers between two operations. They share a report with the next operation.
+pub(super) const SAID_BYTES_MAX: usize = 128 << 10;
+
+/// A run keeps its latest answers up to this number and this size.
+pub(super) const ANSWERS_MAX: usize = 1_000;
+pub(super) const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// Beyond this number, a run forgets its oldest question without an answer.
+pub(super) const OPEN_QUESTIONS_MAX: usize = 2 * SIGNALS_MAX;
+
 /// Callers must wait while a run has so many signals that it has not received yet.
 pub(super) const SIGNALS_MAX: usize = 1_000;
 pub(super) const SIGNAL_BYTES_MAX: usize = 1 << 20;

@@ -49,9 +49,12 @@ mod limits;
 
 // The replicated side. It never runs the user's code, so a faulty workflow cannot make replicas
 // diverge.
+mod answers;
+mod brood;
 mod commands;
 mod history;
 mod record;
+mod reopen;
 mod restored;
 mod signals;
 mod state;
@@ -62,9 +65,13 @@ mod view;
 // The leader's side, which replays the user's function.
 mod attempt;
 mod calls;
+mod children;
 mod executor;
 mod flow;
+mod progress;
+mod questions;
 mod replay;
+mod select;
 mod step;
 mod values;
 #[cfg(test)]
@@ -75,9 +82,17 @@ mod client;
 pub(crate) mod runs;
 pub(crate) mod tools;
 
+// A workflow of the library.
+#[cfg(feature = "schedules")]
+mod schedule;
+
 #[cfg(test)]
 mod tests;
 
+pub use consensus_core::server::Limits;
+
+#[cfg(feature = "schedules")]
+pub use self::schedule::Schedule;
 pub use self::state::{RunAnswer, RunCommand, RunQuery};
 pub use self::{
     attempt::StepCx,
@@ -86,13 +101,16 @@ pub use self::{
     definition::{Signal, SignalType, Stop, Workflow},
     flow::{Flow, Receive},
     history::{Ending, Kind},
+    progress::Shown,
+    questions::{Asker, Asking, Question},
+    select::Select,
     state::Run,
     step::{Step, StepResult},
-    view::{Description, FinishedOperation, OpenOperation, Status, Summary, UnreadSignal},
+    view::{Description, FinishedOperation, OpenOperation, RunName, Status, Summary, UnreadSignal},
 };
 #[doc(no_inline)]
 pub use crate::saga::StepOutcome;
 #[cfg(feature = "simulation")]
 pub(crate) use executor::find_mismatch;
 #[doc(hidden)]
-pub(crate) use state::OUTPUT;
+pub(crate) use state::{ANSWER, OUTPUT};

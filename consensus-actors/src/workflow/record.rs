@@ -6,24 +6,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_core::{
-    WallTime,
-    internal::{Trigger, TriggerKind},
-    is_default,
-};
+use consensus_core::{WallTime, internal::Trigger, is_default};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use super::{
-    commands::{Command, Next, Receipt, Refusal, Reply, Report},
+    answers::{Answers, signal_of_question},
+    brood::{self, Brood, Parent},
+    commands::{Command, Next, Receipt, Refusal, Reply, Report, Said},
     history::{
-        Attempts, Carried, Deadline, Ending, Entry, Finish, History, HistoryId, Kind, Outcome,
-        Planned, Stage, Task,
+        Attempts, Carried, Deadline, Ending, Entry, Finish, History, HistoryId, Kind,
+        LastOperations, Outcome, Planned, Stage, Task,
     },
     limits::{
-        CONCURRENT_STEPS_MAX, HISTORY_BYTES_MAX, INTERRUPTIONS_MAX, SUPPLIED_BYTES_MAX,
-        TIME_LEAD_MAX, VALUE_BYTES_MAX,
+        CONCURRENT_STEPS_MAX, INTERRUPTIONS_MAX, REPEATED_WORK_AGE_MAX, RESULT_BYTES_MAX,
+        SUPPLIED_BYTES_MAX, TIME_LEAD_MAX, VALUE_BYTES_MAX,
     },
+    progress::EncodedProgress,
     signals::Signals,
     unstarted,
 };
@@ -35,12 +34,16 @@ pub(super) const REPLAY_SINK: &str = "(replay)";
 /// What a run needs of `Cx<Self>`, without the type of its workflow.
 pub(super) trait RunCx {
     fn now(&self) -> WallTime;
+    fn own_key(&self) -> String;
     fn group_version(&self) -> u32;
+    /// Returns whether a start replaces a run that has ended.
+    fn replaces_ended_run(&self) -> bool;
     /// Returns whether a member may run release 0.1.4. Each command must then do what it does there.
     fn has_former_rules(&self) -> bool;
     fn trigger(&self) -> Option<Trigger>;
     fn draw_number(&mut self) -> u64;
     fn send_ticket(&mut self, sink: &str, ticket: u64);
+    fn send_to_run(&mut self, family: &str, key: &str, command: Command);
     /// Sets or cancels the run's only timer.
     fn set_timer(&mut self, at: Option<WallTime>);
     fn delete_run(&mut self);
@@ -74,6 +77,17 @@ pub(super) struct Record {
     /// time on. Without a time, its next restart changes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) changes_keys_from: Option<WallTime>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_paused: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) parent: Option<Box<Parent>>,
+    /// The children for which the only task waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) brood: Option<Box<Brood>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) progress: Option<Box<EncodedProgress>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) answers: Option<Box<Answers>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,13 +105,26 @@ pub(super) enum Cancellation {
 pub(super) struct End {
     pub(super) at: WallTime,
     pub(super) ending: Ending<Bytes>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_operations: Option<LastOperations>,
 }
 
 /// Applies a command to the run of a key, which may have none.
 pub(super) fn apply(run: &mut Option<Box<Record>>, command: Command, cx: &mut dyn RunCx) -> Reply {
     match (run.as_deref_mut(), command) {
         (_, Command::Start { input, origin }) => on_start(run, input, origin, cx),
+        (_, Command::StartChild { input, origin, parent }) => {
+            brood::on_start_child(run, input, origin, parent, cx)
+        }
+        (record, Command::TellChild { parent, order }) => {
+            brood::on_order(record, parent, order, cx)
+        }
         (Some(record), command) if record.is_open() => record.step(command, cx),
+        (
+            Some(record),
+            command @ (Command::Retry { .. } | Command::Cancel {} | Command::Signal { .. }),
+        ) if record.has_failed() && !cx.has_former_rules() => record.apply_to_failed(command, cx),
+        (_, Command::Ask { .. }) => Err(Refusal::NotUnderWay),
         (_, Command::MarkCommitted { .. }) => Err(Refusal::WrongPosition),
         // After the end, the timer marks the time for the deletion.
         (Some(Record { end: Some(_), .. }), Command::Wake {}) => {
@@ -121,27 +148,39 @@ fn on_start(
     if input.len() > VALUE_BYTES_MAX {
         return Err(Refusal::TooLarge);
     }
-    let early = run.take_if(|record| record.is_unstarted);
-    if let Some(record) = run {
+    if cx.replaces_ended_run() && run.take_if(|record| record.end.is_some()).is_some() {
+        cx.set_timer(None);
+    }
+    if let Some(record) = run.as_ref().filter(|record| !record.is_unstarted) {
         if record.first_input_hash != XxHash3_64::oneshot(&input) {
             return Err(Refusal::OtherInput);
         }
         return Ok(if record.end.is_some() { Receipt::Ended } else { Receipt::Unchanged });
     }
-    let id = HistoryId { origin: origin_of_start(origin, cx), started_at: cx.now(), restarts: 0 };
+    let origin = origin_of_start(origin, cx);
+    start_run(run, input, origin, None, cx);
+    Ok(Receipt::Accepted)
+}
+
+/// Begins a run under a key that has at most early signals and a cancellation.
+pub(super) fn start_run(
+    run: &mut Option<Box<Record>>,
+    input: Bytes,
+    origin: u64,
+    parent: Option<Parent>,
+    cx: &mut dyn RunCx,
+) {
+    let early = run.take();
+    let id = HistoryId { origin, started_at: cx.now(), restarts: 0 };
     let record = run.insert(Box::new(Record::new(id, input, cx)));
+    record.parent = parent.map(Box::new);
     if let Some(early) = early {
         record.signals = early.signals;
         record.cancellation = early.cancellation;
         cx.set_timer(None);
     }
-    // The message may come from the backup, and the old cluster may have carried its run out.
-    if let Some(Trigger { kind: TriggerKind::MessageBeforeResume(sent_at), .. }) = cx.trigger() {
-        record.is_held = true;
-        record.repeats_work_from = Some(sent_at);
-    }
+    record.hold_if_from_backup(cx);
     record.advance(cx);
-    Ok(Receipt::Accepted)
 }
 
 fn origin_of_start(of_sender: Option<u64>, cx: &mut dyn RunCx) -> u64 {
@@ -171,6 +210,11 @@ impl Record {
             end: None,
             is_unstarted: false,
             changes_keys_from: None,
+            is_paused: false,
+            parent: None,
+            brood: None,
+            progress: None,
+            answers: None,
         }
     }
 
@@ -180,14 +224,31 @@ impl Record {
     }
 
     /// Applies a command to an open run.
-    fn step(&mut self, command: Command, cx: &mut dyn RunCx) -> Reply {
+    pub(super) fn step(&mut self, command: Command, cx: &mut dyn RunCx) -> Reply {
         let had_timer = self.wakes_at().is_some();
         let receipt = match command {
-            Command::Start { .. } | Command::Wake {} => Receipt::Unchanged,
+            Command::Start { .. } | Command::StartChild { .. } | Command::TellChild { .. } => {
+                unreachable!("`apply` handles these for any record")
+            }
+            Command::Wake {} => Receipt::Unchanged,
+            Command::Ask { name, value } => self.on_ask(name, &value, cx)?,
+            Command::Pause {} => self.set_paused(true),
+            Command::Resume {} => {
+                if self.is_paused {
+                    self.park_old_steps(cx.now());
+                }
+                self.set_paused(false)
+            }
+            Command::ChildEnded { wait, member, ending } => {
+                if let Some(brood) = &mut self.brood {
+                    brood.on_ended(wait, member, ending);
+                }
+                Receipt::Accepted
+            }
             Command::Signal { name, value } => self.on_signal(name, value, cx)?,
             Command::Cancel {} => self.on_cancel(),
             Command::CancelNow {} => self.on_cancel_now(),
-            Command::Retry { force } => self.on_retry(force, cx.now())?,
+            Command::Retry { force } => self.on_retry(force, cx)?,
             Command::Skip { position, .. }
                 if self.is_stuck_after_signal(position) && !cx.has_former_rules() =>
             {
@@ -198,7 +259,7 @@ impl Record {
             }
             Command::Skip { position, result } => self.on_skip(position, result)?,
             Command::Abandon { keep_for } => {
-                self.end(Ending::Abandoned, keep_for, cx);
+                self.end(Ending::Abandoned, keep_for, None, cx);
                 Receipt::Accepted
             }
             Command::Release { force } => self.on_release(force, cx)?,
@@ -218,11 +279,40 @@ impl Record {
     }
 
     fn on_signal(&mut self, name: String, value: Bytes, cx: &mut dyn RunCx) -> Reply {
-        let is_awaited = self.awaited_signal() == Some(&name);
+        let is_awaited = self.awaited_signals().contains(&name);
         if is_awaited || !WorkflowBug::EarlySignalLost.is_back() {
             self.signals.add(name, value, is_awaited, cx)?;
         }
         Ok(Receipt::Accepted)
+    }
+
+    fn on_ask(&mut self, name: String, value: &[u8], cx: &mut dyn RunCx) -> Reply {
+        let question = cx.draw_number();
+        self.on_signal(name.clone(), signal_of_question(value, question), cx)?;
+        self.answers.get_or_insert_default().add_question(question, name);
+        Ok(Receipt::Asked(question))
+    }
+
+    fn set_paused(&mut self, is_paused: bool) -> Receipt {
+        let was_paused = std::mem::replace(&mut self.is_paused, is_paused);
+        if was_paused == is_paused { Receipt::Unchanged } else { Receipt::Accepted }
+    }
+
+    /// Stops the steps that an earlier attempt may have carried out so long ago that their receivers
+    /// have forgotten the key.
+    fn park_old_steps(&mut self, now: WallTime) {
+        for task in &mut self.tasks {
+            let kind = task.position.map(|at| self.history.entries[at].operation.kind);
+            let Attempts { failures, interruptions, supplied_result, .. } = &task.attempts;
+            let would_repeat = (*failures > 0 || *interruptions > 0) && supplied_result.is_none();
+            let is_old = now.since(task.since) >= REPEATED_WORK_AGE_MAX;
+            if kind == Some(Kind::Step) && would_repeat && is_old {
+                let error = "the step may have taken effect over 18 hours ago, so its idempotency key \
+                             may have expired; check its receiver, and then use `workflow retry --force` \
+                             or `workflow skip`";
+                set_stuck(task, error.to_owned(), Stage::Parked { needs_force: true });
+            }
+        }
     }
 
     fn on_cancel(&mut self) -> Receipt {
@@ -246,13 +336,17 @@ impl Record {
     }
 
     /// Gives each step a new ticket, since an operator may also have dropped its message.
-    fn on_retry(&mut self, force: bool, now: WallTime) -> Reply {
+    fn on_retry(&mut self, force: bool, cx: &mut dyn RunCx) -> Reply {
+        let now = cx.now();
         if self.is_held {
             return Err(Refusal::Held);
         }
         if !force && self.tasks.iter().any(|task| task.stage == Stage::Parked { needs_force: true })
         {
             return Err(Refusal::NeedsForce);
+        }
+        if let Some(brood) = &mut self.brood {
+            brood.inquire(cx);
         }
         for task in self.tasks.iter_mut().filter(|task| task.stage != Stage::Waiting) {
             if force && task.is_stuck() {
@@ -269,11 +363,15 @@ impl Record {
 
     /// Returns whether the function does not get past the signal that it has received last.
     fn is_stuck_after_signal(&self, position: usize) -> bool {
-        let Some([Entry { operation, finish }]) = self.history.entries.get(position..) else {
+        let Some([Entry { operation, finish, .. }]) = self.history.entries.get(position..) else {
             return false;
         };
-        let is_received = matches!(finish, Some(Finish { outcome: Outcome::Value(_), .. }));
-        operation.kind == Kind::Signal && is_received && self.tasks.iter().any(Task::is_stuck)
+        let is_received = match finish.as_ref().map(|finish| &finish.outcome) {
+            Some(Outcome::Value(_)) => operation.kind == Kind::Signal,
+            Some(Outcome::Signal(_)) => true,
+            Some(_) | None => false,
+        };
+        is_received && self.tasks.iter().any(Task::is_stuck)
     }
 
     fn on_skip(&mut self, position: usize, result: String) -> Reply {
@@ -320,23 +418,34 @@ impl Record {
         match report {
             Report::Interrupted { pause } => {
                 task.attempts.interruptions = earlier_interruptions.saturating_add(1);
-                task.stage = Stage::Paused(now + pause);
+                task.stage = Stage::BackingOff(now + pause);
                 if task.attempts.interruptions >= INTERRUPTIONS_MAX {
                     let error = "nodes keep restarting during this operation; if it crashes them, \
                                  deploy corrected code, or use `workflow abandon`";
-                    set_stuck(task, error.to_owned(), Stage::Paused(now + pause));
+                    set_stuck(task, error.to_owned(), Stage::BackingOff(now + pause));
                 }
             }
-            Report::Done { finish, next } => self.on_done(place, finish, next, cx),
+            Report::Deferred => {
+                task.attempts.interruptions = earlier_interruptions;
+                task.stage = Stage::Ready;
+            }
+            Report::Done { finish, next, said } => {
+                if let Some(next) = self.on_done(place, finish, next, now) {
+                    self.keep_said(*said, now);
+                    self.go_on(*next, cx);
+                }
+            }
             Report::Failed { error, pause } => {
                 let Attempts { failures, failing_since, times_stuck, .. } = &mut task.attempts;
                 *failures = failures.saturating_add(1);
                 failing_since.get_or_insert(now);
                 *times_stuck = 0;
                 task.error = Some(error);
-                task.stage = Stage::Paused(now + pause);
+                task.stage = Stage::BackingOff(now + pause);
             }
-            Report::Stuck { error, pause } => set_stuck(task, error, Stage::Paused(now + pause)),
+            Report::Stuck { error, pause } => {
+                set_stuck(task, error, Stage::BackingOff(now + pause))
+            }
             Report::Parked { error, needs_force } => {
                 set_stuck(task, error, Stage::Parked { needs_force })
             }
@@ -344,54 +453,78 @@ impl Record {
         Receipt::Accepted
     }
 
+    /// Records the outcome of a task. Returns what the function does next, if that counts.
     fn on_done(
         &mut self,
         place: usize,
         mut finish: Option<Finish>,
-        mut next: Option<Next>,
-        cx: &mut dyn RunCx,
-    ) {
+        mut next: Option<Box<Next>>,
+        now: WallTime,
+    ) -> Option<Box<Next>> {
         let task = &mut self.tasks[place];
         if let Some(Finish { outcome, .. }) = &finish {
             let is_refusal = matches!(outcome, Outcome::Refused(_));
             if is_refusal && task.attempts.is_committed {
                 // A former leader's attempt has committed since. The next one gets its replies.
                 task.stage = Stage::Ready;
-                return;
+                return None;
             }
             // A single operation begins only below the limit, so its result always has room.
-            if self.history.result_bytes() + outcome.bytes() > HISTORY_BYTES_MAX + VALUE_BYTES_MAX {
+            if self.history.result_bytes() + outcome.bytes() > RESULT_BYTES_MAX {
                 let error = "the step is done, but the history has no room for its result; give a \
                              shorter one with `workflow skip`";
-                return set_stuck(task, error.to_owned(), Stage::Parked { needs_force: true });
+                set_stuck(task, error.to_owned(), Stage::Parked { needs_force: true });
+                return None;
             }
         }
         if let Some(finish) = &mut finish
-            && finish.at > cx.now() + TIME_LEAD_MAX
+            && finish.at > now + TIME_LEAD_MAX
         {
             // The step ended while the clocks were ahead, and they have been set back since. The
             // function may have planned a sleep from the wrong time, so it is replayed.
-            finish.at = cx.now();
+            finish.at = now;
             next = None;
         }
         if let Some(position) = self.tasks.remove(place).position {
             self.history.entries[position].finish = finish;
         }
+        // A paused run begins nothing. Its function is replayed once it is resumed.
+        next.filter(|_| !self.is_paused)
+    }
+
+    fn keep_said(&mut self, Said { progress, answers }: Said, now: WallTime) {
+        if let Some(value) = progress {
+            self.progress = Some(Box::new(EncodedProgress { value, at: now }));
+        }
+        if let Some(kept) = &mut self.answers {
+            for (question, answer) in answers {
+                kept.add_answer(question, answer);
+            }
+        }
+    }
+
+    fn go_on(&mut self, next: Next, cx: &mut dyn RunCx) {
         match next {
-            Some(Next::Begin(operations)) => self.begin(operations, cx.now()),
-            Some(Next::Restart { input }) => self.restart(input, cx),
-            Some(Next::End { ending, keep_for }) => self.end(ending, keep_for, cx),
-            None => {}
+            Next::Begin(operations) => self.begin(operations, cx),
+            Next::Restart { input } => self.restart(input, cx),
+            Next::End { ending, keep_for, last_operations } => {
+                self.end(ending, keep_for, last_operations, cx)
+            }
         }
     }
 
     /// Adds operations to the history. A requested cancellation becomes their outcome.
-    fn begin(&mut self, operations: Vec<Planned>, now: WallTime) {
+    fn begin(&mut self, operations: Vec<Planned>, cx: &mut dyn RunCx) {
+        let now = cx.now();
         let may_cancel = operations.iter().all(|planned| !planned.is_uncancellable);
         let is_cancelled = may_cancel && self.deliver_cancellation();
         // There may be millions of runs, and most have few entries.
         self.history.entries.reserve_exact(operations.len());
-        for Planned { operation, deadline, is_uncancellable } in operations {
+        for Planned { operation, deadline, is_uncancellable, signals, children } in operations {
+            if let Some(launch) = children.filter(|_| !is_cancelled) {
+                let room = RESULT_BYTES_MAX.saturating_sub(self.history.result_bytes());
+                self.brood = Some(Box::new(Brood::start(launch, self.parent.as_deref(), room, cx)));
+            }
             if !is_cancelled {
                 self.tasks.push(Task {
                     position: Some(self.history.entries.len()),
@@ -401,12 +534,13 @@ impl Record {
                         Deadline::After(duration) => now + duration,
                     }),
                     is_uncancellable,
+                    signals: signals.into(),
                     stage: if operation.kind.is_wait() { Stage::Waiting } else { Stage::Ready },
                     ..Task::default()
                 });
             }
             let finish = is_cancelled.then_some(Finish { at: now, outcome: Outcome::Cancelled });
-            self.history.entries.push(Entry { operation, finish });
+            self.history.entries.push(Entry { operation, finish, reruns: 0 });
         }
     }
 
@@ -424,15 +558,29 @@ impl Record {
         self.cancellation.take_if(|cancellation| *cancellation == Cancellation::Delivered);
     }
 
-    fn end(&mut self, ending: Ending<Bytes>, keep_for: Duration, cx: &mut dyn RunCx) {
+    fn end(
+        &mut self,
+        ending: Ending<Bytes>,
+        keep_for: Duration,
+        last_operations: Option<LastOperations>,
+        cx: &mut dyn RunCx,
+    ) {
+        // Only an abandoned run has open children. Nobody else would tell them to stop.
+        if let Some(mut brood) = self.brood.take() {
+            brood.cancel(cx);
+        }
+        if let Some(parent) = &self.parent {
+            parent.send(ending.clone(), cx);
+        }
         self.tasks = Vec::new();
         self.is_held = false;
-        self.end = Some(End { at: cx.now(), ending });
+        self.is_paused = false;
+        self.end = Some(End { at: cx.now(), ending, last_operations });
         cx.set_timer(Some(cx.now() + keep_for));
     }
 
     /// Does all that is due.
-    fn advance(&mut self, cx: &mut dyn RunCx) {
+    pub(super) fn advance(&mut self, cx: &mut dyn RunCx) {
         let now = cx.now();
         if let Some(outcome) = self.outcome_of_wait(now)
             && let Some(Task { position: Some(position), since, .. }) = self.tasks.pop()
@@ -443,20 +591,25 @@ impl Record {
                 self.note_repeated_work(since);
             }
         }
-        let must_interrupt = self.cancellation == Some(Cancellation::Requested) && !self.is_held;
+        let must_interrupt =
+            self.cancellation == Some(Cancellation::Requested) && !self.is_halted();
         if must_interrupt && !cx.has_former_rules() {
             self.interrupt_steps(now);
+            let may_cancel = self.tasks.iter().all(|task| !task.is_uncancellable);
+            if let Some(brood) = self.brood.as_mut().filter(|_| may_cancel) {
+                brood.cancel(cx);
+            }
         }
         if self.tasks.is_empty() {
             self.tasks = vec![Task { since: now, ..Task::default() }];
         }
-        if self.is_held {
+        if self.is_halted() {
             return;
         }
         let mut sent =
             self.tasks.iter().filter(|task| matches!(task.stage, Stage::Sent(_))).count();
         for task in &mut self.tasks {
-            if matches!(task.stage, Stage::Paused(until) if until <= now) {
+            if matches!(task.stage, Stage::BackingOff(until) if until <= now) {
                 task.stage = Stage::Ready;
             }
             if task.stage != Stage::Ready || sent >= CONCURRENT_STEPS_MAX {
@@ -469,6 +622,7 @@ impl Record {
             let ticket = cx.draw_number();
             cx.send_ticket(sink, ticket);
             task.stage = Stage::Sent(ticket);
+            task.is_after_switch = !self.history.has_present_rules() && !cx.has_former_rules();
             sent += 1;
         }
     }
@@ -501,16 +655,18 @@ impl Record {
         if stage != Stage::Waiting {
             return None;
         }
+        if self.brood.is_some() {
+            // A cancellation stays requested, since the children may have done their work.
+            return self.brood.take_if(|brood| brood.open == 0).map(|brood| brood.into_outcome());
+        }
         if !is_uncancellable && self.deliver_cancellation() {
             return Some(Outcome::Cancelled);
         }
-        if let Some(awaited) = self.awaited_signal().cloned()
-            && let Some(value) = self.signals.take(&awaited)
-        {
-            return Some(Outcome::Value(value));
+        if let Some(outcome) = self.take_awaited_signal() {
+            return Some(outcome);
         }
         // The signal for which a held run waits may have been lost with the old cluster.
-        if self.is_held {
+        if self.is_halted() {
             return None;
         }
         if deadline.is_some_and(|deadline| deadline <= now) {
@@ -532,10 +688,32 @@ impl Record {
         is_requested
     }
 
-    fn awaited_signal(&self) -> Option<&String> {
-        let position = self.tasks.first()?.position?;
-        let operation = &self.history.entries[position].operation;
-        (operation.kind == Kind::Signal).then_some(&operation.name)
+    fn awaited_signals(&self) -> &[String] {
+        let Some(task @ Task { position: Some(position), .. }) = self.tasks.first() else {
+            return &[];
+        };
+        let operation = &self.history.entries[*position].operation;
+        if operation.kind == Kind::Signal {
+            std::slice::from_ref(&operation.name)
+        } else {
+            &task.signals
+        }
+    }
+
+    fn take_awaited_signal(&mut self) -> Option<Outcome> {
+        let is_select = !self.tasks.first()?.signals.is_empty();
+        let awaited = self.awaited_signals().to_vec();
+        let (name, value) = self.signals.take(&awaited)?;
+        Some(if is_select {
+            Outcome::Signal(Box::new((name, value)))
+        } else {
+            Outcome::Value(value)
+        })
+    }
+
+    /// Returns whether the run begins no attempt, and lets no wait time out.
+    fn is_halted(&self) -> bool {
+        self.is_held || self.is_paused
     }
 
     fn task_at(&mut self, position: usize) -> Option<&mut Task> {
@@ -543,7 +721,7 @@ impl Record {
     }
 
     pub(super) fn wakes_at(&self) -> Option<WallTime> {
-        self.tasks.iter().filter_map(Task::wakes_at).min().filter(|_| !self.is_held)
+        self.tasks.iter().filter_map(Task::wakes_at).min().filter(|_| !self.is_halted())
     }
 
     /// Returns what a replay needs, unless the ticket is outdated. Without a ticket, the replay only
@@ -551,11 +729,20 @@ impl Record {
     pub(super) fn load(&self, ticket: Option<u64>) -> Option<(History, Task)> {
         let task = match ticket {
             Some(ticket) => {
-                self.tasks.iter().find(|task| task.stage == Stage::Sent(ticket))?.clone()
+                Task { is_run_paused: self.is_paused, ..self.task_with(ticket)?.clone() }
             }
             None => Task::default(),
         };
         self.is_open().then(|| (self.history.clone(), task))
+    }
+
+    /// Returns whether the attempt with this ticket should go on.
+    pub(super) fn wants(&self, ticket: u64) -> bool {
+        self.task_with(ticket).is_some_and(|task| !task.is_cancelled)
+    }
+
+    fn task_with(&self, ticket: u64) -> Option<&Task> {
+        self.tasks.iter().find(|task| task.stage == Stage::Sent(ticket))
     }
 }
 

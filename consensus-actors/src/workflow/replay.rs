@@ -19,12 +19,13 @@ use consensus_core::{WallTime, internal::panic_message};
 use super::wrong;
 use super::{
     attempt::{Action, Assignment, describe_panic},
-    commands::{Next, Report},
-    history::{Deadline, Finish, History, Kind, Operation, Outcome, Planned},
-    limits::{HISTORY_BYTES_MAX, NAME_BYTES_MAX, OPERATIONS_MAX},
+    brood::Launch,
+    commands::{Next, Report, Said},
+    history::{Deadline, Finish, History, Kind, LastOperations, Operation, Outcome, Planned},
+    limits::{HISTORY_BYTES_MAX, NAME_BYTES_MAX, OPERATIONS_MAX, SAID_BYTES_MAX},
 };
 use crate::{
-    base::{known_bugs::mutant, runtime::LocalFuture},
+    base::{error::Result, known_bugs::mutant, runtime::LocalFuture},
     group::calls::source::{ForbiddenCall, forbid_calls},
 };
 
@@ -34,6 +35,9 @@ const FOREIGN_AWAIT: &str = "the function awaits something other than an operati
 const DROPPED_OPERATION: &str = "the function has dropped an operation before its end, as `timeout` \
                                  and `select!` do; use the step's `time_limit` instead";
 
+const AWAITS_UPDATE: &str = "children and `select` need release 0.2 on all members of the group; \
+                             the run goes on by itself once they have it";
+
 /// An operation as the function asks for it.
 pub(super) struct Request<'a> {
     pub(super) kind: Kind,
@@ -41,6 +45,16 @@ pub(super) struct Request<'a> {
     pub(super) deadline: Option<Deadline>,
     /// `None` for a wait.
     pub(super) action: Option<Action<'a>>,
+    /// The signals of a `select`.
+    pub(super) signals: Vec<String>,
+    /// The children to start, unless the history has the operation.
+    pub(super) children: Option<Launch>,
+}
+
+impl Request<'_> {
+    pub(super) fn new(kind: Kind, name: &'static str, deadline: Option<Deadline>) -> Self {
+        Self { kind, name, deadline, action: None, signals: Vec::new(), children: None }
+    }
 }
 
 /// Why a replay has ended.
@@ -57,14 +71,15 @@ pub(super) enum Halt {
 
 /// What the function shares with [`drive`].
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct Exchange {
     /// The outcome of the assigned operation.
     pub(super) finish: Cell<Option<Finish>>,
+    pub(super) said: RefCell<Said>,
     halt: RefCell<Option<Halt>>,
     is_attempting: Cell<bool>,
 }
 
-impl Progress {
+impl Exchange {
     /// The first halt counts.
     fn set_halt(&self, halt: Halt) {
         self.halt.borrow_mut().get_or_insert(halt);
@@ -72,7 +87,7 @@ impl Progress {
 }
 
 /// Notices an attempt that is dropped before its end.
-struct AttemptGuard<'a>(&'a Progress);
+struct AttemptGuard<'a>(&'a Exchange);
 
 impl Drop for AttemptGuard<'_> {
     fn drop(&mut self) {
@@ -86,9 +101,10 @@ impl Drop for AttemptGuard<'_> {
 pub(super) struct Replay {
     pub(super) assignment: Rc<Assignment>,
     pub(super) history: History,
-    pub(super) progress: Rc<Progress>,
+    pub(super) exchange: Rc<Exchange>,
     /// The position of the next operation.
     position: usize,
+    last_operations: LastOperations,
     /// When the operations so far have ended.
     pub(super) time: WallTime,
     /// Whether the function is inside [`Flow::uncancellable`](super::Flow::uncancellable).
@@ -101,10 +117,41 @@ impl Replay {
             assignment,
             time: history.began_at,
             history,
-            progress: Rc::default(),
+            exchange: Rc::default(),
             position: 0,
+            last_operations: LastOperations::default(),
             is_uncancellable: false,
         }
+    }
+
+    /// Returns whether the function has passed all recorded operations.
+    pub(super) fn is_beyond_history(&self) -> bool {
+        self.position == self.history.entries.len()
+    }
+
+    /// Returns where a retry of the failed run would go on.
+    pub(super) fn last_operations(&self) -> Option<LastOperations> {
+        self.assignment.has_switched.then_some(self.last_operations)
+    }
+
+    /// Adds to what the report shows and answers. An earlier report has what the function says before
+    /// the end of its history.
+    pub(super) fn say(&self, add: impl FnOnce(&mut Said) -> Result) {
+        if !self.is_beyond_history() || !self.assignment.has_switched {
+            return;
+        }
+        let mut said = self.exchange.said.borrow_mut();
+        let added = add(&mut said);
+        let answers = said.answers.iter().map(|(_, answer)| answer);
+        let bytes: usize =
+            answers.chain(&said.progress).map(|value| value.len() + size_of::<u128>()).sum();
+        let reason = match added {
+            Ok(()) if bytes <= SAID_BYTES_MAX => return,
+            Ok(()) => format!("between two operations, they may take {SAID_BYTES_MAX} bytes"),
+            Err(error) => error.to_string(),
+        };
+        self.exchange
+            .set_halt(Halt::Fault(format!("a progress or an answer is invalid: {reason}")));
     }
 
     /// Returns the outcomes of operations that run concurrently, or halts.
@@ -116,23 +163,27 @@ impl Replay {
     }
 
     async fn try_perform(&mut self, mut requests: Vec<Request<'_>>) -> Result<Vec<Outcome>, Halt> {
-        if self.progress.halt.borrow().is_some() {
+        if self.exchange.halt.borrow().is_some() {
             return Err(Halt::Waiting);
         }
         let positions = self.position..self.position + requests.len();
-        if !requests.is_empty() && self.position == self.history.entries.len() {
+        if !requests.is_empty() && self.is_beyond_history() {
             mutant! { wrong::starts_unplanned_step(self, self.position, &mut requests[0]).await }
-            return Err(self.plan(&requests).map_or_else(Halt::Fault, Halt::Reached));
+            return Err(self.plan(requests).map_or_else(Halt::Fault, Halt::Reached));
         }
         for (position, request) in positions.clone().zip(&requests) {
             self.compare(position, request).map_err(Halt::Fault)?;
         }
         if let Some(assigned) = self.assignment.task.position.filter(|at| positions.contains(at)) {
             let finish = self.attempt(assigned, &mut requests[assigned - positions.start]).await?;
-            self.progress.finish.set(Some(finish.clone()));
+            self.exchange.finish.set(Some(finish.clone()));
             self.history.entries[assigned].finish = Some(finish);
         }
         self.position = positions.end;
+        if !positions.is_empty() {
+            let is_uncancellable = self.is_uncancellable;
+            self.last_operations = LastOperations { first: positions.start, is_uncancellable };
+        }
         let mut outcomes = Vec::with_capacity(requests.len());
         for entry in &self.history.entries[positions] {
             let Finish { at, outcome } = entry.finish.clone().ok_or(Halt::Waiting)?;
@@ -148,17 +199,17 @@ impl Replay {
         request: &mut Request<'_>,
     ) -> Result<Finish, Halt> {
         let action = request.action.take().ok_or(Halt::Waiting)?;
-        let _guard = AttemptGuard(&self.progress);
-        self.progress.is_attempting.set(true);
+        let _guard = AttemptGuard(&self.exchange);
+        self.exchange.is_attempting.set(true);
         let occurrence = self.history.occurrence(position, request.name);
         let key = self.assignment.idempotency_key(request.name, &occurrence);
         let attempted = action.attempt(&self.assignment, position, key).await;
-        self.progress.is_attempting.set(false);
+        self.exchange.is_attempting.set(false);
         attempted.map_err(Halt::Unsuccessful)
     }
 
     /// Checks that the history has room for new operations.
-    fn plan(&self, requests: &[Request<'_>]) -> Result<Next, String> {
+    fn plan(&self, requests: Vec<Request<'_>>) -> Result<Next, String> {
         if self.position + requests.len() > OPERATIONS_MAX
             || self.history.result_bytes() >= HISTORY_BYTES_MAX
         {
@@ -172,12 +223,16 @@ impl Replay {
             ));
         }
         let mut planned = Vec::with_capacity(requests.len());
-        for &Request { kind, name, deadline, .. } in requests {
+        for Request { kind, name, deadline, signals, children, .. } in requests {
+            if matches!(kind, Kind::Select | Kind::Children) && !self.assignment.has_switched {
+                return Err(AWAITS_UPDATE.to_owned());
+            }
             if name.len() > NAME_BYTES_MAX {
                 return Err(format!("a name may have {NAME_BYTES_MAX} bytes; shorten {name:?}"));
             }
             let operation = Operation { kind, name: name.to_owned() };
-            planned.push(Planned { operation, deadline, is_uncancellable: self.is_uncancellable });
+            let is_uncancellable = self.is_uncancellable;
+            planned.push(Planned { operation, deadline, is_uncancellable, signals, children });
         }
         Ok(Next::Begin(planned))
     }
@@ -204,12 +259,13 @@ impl Replay {
         )
     }
 
-    /// Returns the position of the signal that the function has just received, if an operator can
-    /// drop it.
-    pub(super) fn droppable_signal(&self) -> Option<usize> {
-        let position = self.position.checked_sub(1)?;
-        let [last] = self.history.entries.get(position..)? else { return None };
-        (last.operation.kind == Kind::Signal).then_some(position)
+    /// Returns how to drop the signal that the function has just received, if an operator can do that.
+    pub(super) fn advice_to_drop_signal(&self) -> String {
+        let kind = self.history.entries.last().map(|last| last.operation.kind);
+        if !self.is_beyond_history() || !matches!(kind, Some(Kind::Signal | Kind::Select)) {
+            return String::new();
+        }
+        format!(", or drop the signal with `workflow skip NAME KEY {}`", self.position - 1)
     }
 
     /// Returns the halt of a function that ends or restarts here. `in_code` names that for errors.
@@ -222,22 +278,22 @@ impl Replay {
 
     /// Ends the replay. The future is never ready.
     pub(super) fn halt<T>(&self, halt: Halt) -> impl Future<Output = T> + use<T> {
-        self.progress.set_halt(halt);
+        self.exchange.set_halt(halt);
         pending()
     }
 }
 
 /// Polls a function until it halts.
-pub(super) async fn drive(mut function: LocalFuture<Halt>, progress: &Progress) -> Halt {
+pub(super) async fn drive(mut function: LocalFuture<Halt>, exchange: &Exchange) -> Halt {
     poll_fn(|cx| {
         let poll = AssertUnwindSafe(|| forbid_calls(|| function.as_mut().poll(cx)));
-        match (catch_unwind(poll), progress.halt.take()) {
+        match (catch_unwind(poll), exchange.halt.take()) {
             (Err(panic), _) if panic.is::<ForbiddenCall>() => {
                 Poll::Ready(Halt::Fault(FOREIGN_AWAIT.to_owned()))
             }
             (Err(panic), _) => Poll::Ready(Halt::Fault(describe_panic(panic_message(&*panic)))),
             (Ok(_), Some(halt)) | (Ok(Poll::Ready(halt)), None) => Poll::Ready(halt),
-            (Ok(Poll::Pending), None) if progress.is_attempting.get() => Poll::Pending,
+            (Ok(Poll::Pending), None) if exchange.is_attempting.get() => Poll::Pending,
             (Ok(Poll::Pending), None) => Poll::Ready(Halt::Fault(FOREIGN_AWAIT.to_owned())),
         }
     })

@@ -1,6 +1,9 @@
 //! Holds the runs of a restored cluster until an operator releases them.
 
-use consensus_core::WallTime;
+use consensus_core::{
+    WallTime,
+    internal::{Trigger, TriggerKind},
+};
 
 use super::{
     commands::{Receipt, Refusal, Reply},
@@ -26,7 +29,8 @@ impl Record {
             }
         }
         let first_work = |task: &Task| {
-            if task.stage == Stage::Waiting {
+            // Children may have ended at any time of the wait.
+            if task.stage == Stage::Waiting && self.brood.is_none() {
                 task.deadline.filter(|deadline| *deadline <= restored_at)
             } else {
                 Some(task.since)
@@ -34,6 +38,16 @@ impl Record {
         };
         if let Some(time) = self.tasks.iter().filter_map(first_work).min() {
             self.note_repeated_work(time);
+        }
+    }
+
+    /// Holds a run that a message starts or retries, if that may come from the backup. The old cluster
+    /// may then have carried the run out.
+    pub(super) fn hold_if_from_backup(&mut self, cx: &dyn RunCx) {
+        if let Some(Trigger { kind: TriggerKind::MessageBeforeResume(sent_at), .. }) = cx.trigger()
+        {
+            self.is_held = true;
+            self.repeats_work_from = Some(sent_at);
         }
     }
 

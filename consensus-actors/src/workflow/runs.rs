@@ -6,10 +6,12 @@ use bytes::Bytes;
 use consensus_core::{GroupId, ReadLevel, WallTime, client::Ask, index, sorted::SortedSet};
 
 use super::{
+    answers::GivenAnswer,
     commands::{Command, Query, Receipt, Reply},
     definition::Workflow,
     history::Ending,
-    state::{BY_STATUS, EncodedEnding, Run},
+    questions::{answer_in, wait_for_answer},
+    state::{BY_STATUS, BY_VERSION, EncodedEnding, Run},
     view::{Status, Summary},
 };
 use crate::{
@@ -46,6 +48,21 @@ pub(crate) struct Runs {
 pub(crate) enum BulkOrder {
     ReleaseHeld,
     RetryStuck,
+    RetryFailed,
+    Pause,
+    Resume,
+}
+
+impl BulkOrder {
+    /// Returns the name of the command that each run gets.
+    pub(crate) fn operation(self) -> &'static str {
+        match self {
+            Self::ReleaseHeld => "release",
+            Self::RetryStuck | Self::RetryFailed => "retry",
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+        }
+    }
 }
 
 impl Runs {
@@ -94,6 +111,16 @@ impl Runs {
         wait_for_end(&self.at(key)).await
     }
 
+    pub(crate) async fn wait_for_answer(&self, key: &str, question: u64) -> Result<GivenAnswer> {
+        wait_for_answer(&self.at(key), question).await
+    }
+
+    /// Returns `None` while the question is open.
+    pub(crate) async fn answer(&self, key: &str, question: u64) -> Result<Option<GivenAnswer>> {
+        let status = query::<Option<_>>(&self.at(key), &Query::EncodedAnswer { question }).await?;
+        answer_in(status.ok_or_else(unknown_run)?)
+    }
+
     /// Returns a page of the keys of the runs with a status.
     pub(crate) async fn with_status(
         &self,
@@ -131,11 +158,17 @@ impl Runs {
         force: bool,
         after: Option<String>,
     ) -> Result<Page<(String, Reply)>> {
-        let (status, command) = match order {
-            BulkOrder::ReleaseHeld => (Status::Held, Command::Release { force }),
-            BulkOrder::RetryStuck => (Status::Stuck, Command::Retry { force }),
+        // This index has all unfinished runs. In the other one, they move while it is read.
+        let unfinished = LookupPlan::new(self.roots.clone(), BY_VERSION);
+        let (mut plan, command) = match order {
+            BulkOrder::ReleaseHeld => (self.lookup(Status::Held)?, Command::Release { force }),
+            BulkOrder::RetryStuck => (self.lookup(Status::Stuck)?, Command::Retry { force }),
+            BulkOrder::RetryFailed => (self.lookup(Status::Failed)?, Command::Retry { force }),
+            BulkOrder::Pause => (unfinished, Command::Pause {}),
+            BulkOrder::Resume => (self.lookup(Status::Paused)?, Command::Resume {}),
         };
-        let Page { items: keys, next } = self.with_status(status, after).await?;
+        plan.cursor = after;
+        let Page { items: keys, next } = plan.page().await?.into_keys();
         let mut items = Vec::new();
         for keys in keys.chunks(ORDERS_AT_ONCE) {
             let mut calls = Vec::new();

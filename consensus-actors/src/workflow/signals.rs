@@ -57,9 +57,24 @@ impl Signals {
         if !is_awaited {
             self.check_room(value.len(), cx)?;
         }
+        self.push(name, value);
+        Ok(())
+    }
+
+    /// Adds a signal unless a caller would have to wait for that.
+    pub(super) fn add_if_room(&mut self, name: String, value: Bytes) {
+        if Self::check_size(&name, &value).is_ok() && self.has_room(value.len()) {
+            self.push(name, value);
+        }
+    }
+
+    fn push(&mut self, name: String, value: Bytes) {
         self.bytes += value.len();
         self.unread.push_back((name, value));
-        Ok(())
+    }
+
+    fn has_room(&self, value_bytes: usize) -> bool {
+        self.unread.len() < SIGNALS_MAX && self.bytes + value_bytes <= SIGNAL_BYTES_MAX
     }
 
     pub(super) fn check_size(name: &str, value: &[u8]) -> Result<(), Refusal> {
@@ -68,8 +83,7 @@ impl Signals {
     }
 
     fn check_room(&self, value_bytes: usize, cx: &mut dyn RunCx) -> Result<(), Refusal> {
-        let bytes = self.bytes + value_bytes;
-        if self.unread.len() < SIGNALS_MAX && bytes <= SIGNAL_BYTES_MAX {
+        if self.has_room(value_bytes) {
             return Ok(());
         }
         if cx.has_former_rules() {
@@ -80,7 +94,7 @@ impl Signals {
         if !is_message {
             cx.refuse_as_busy();
         }
-        let total = bytes + self.unread.len() * SIGNAL_OVERHEAD_BYTES;
+        let total = self.bytes + value_bytes + self.unread.len() * SIGNAL_OVERHEAD_BYTES;
         if is_message && total <= SENT_SIGNAL_BYTES_MAX {
             Ok(())
         } else {
@@ -88,14 +102,14 @@ impl Signals {
         }
     }
 
-    /// Removes the oldest signal of a name, and returns its value.
-    pub(super) fn take(&mut self, name: &str) -> Option<Bytes> {
-        let place = self.unread.iter().position(|(unread, _)| unread == name)?;
-        let (_, value) = self.unread.remove(place)?;
+    /// Removes the oldest signal that has one of these names.
+    pub(super) fn take(&mut self, names: &[String]) -> Option<(String, Bytes)> {
+        let place = self.unread.iter().position(|(unread, _)| names.contains(unread))?;
+        let (name, value) = self.unread.remove(place)?;
         self.bytes -= value.len();
         if self.unread.is_empty() {
             self.unread.shrink_to_fit();
         }
-        Some(value)
+        Some((name, value))
     }
 }

@@ -14,10 +14,12 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 
 use super::{
+    answers::QuestionStatus,
     client::RunClient,
     commands::{Command, Query, Receipt, Refusal},
     definition::Workflow,
     history::{Ending, History, Task},
+    progress::{EncodedProgress, progress_to_json},
     record::{self, Record, RunCx},
     tools,
     view::{Description, Status, Summary},
@@ -88,6 +90,9 @@ enum Answer {
     Description(Description),
     Ending(EncodedEnding),
     Loaded((History, Task)),
+    Progress(EncodedProgress),
+    Question(QuestionStatus),
+    IsWanted(bool),
 }
 
 /// The answer that a caller watches to wait for the end. It changes only once.
@@ -105,6 +110,12 @@ fn answer(record: &Record, query: Query) -> Option<Answer> {
             Answer::Ending(EncodedEnding { ending: record.ending().cloned() })
         }
         Query::Load { ticket } => Answer::Loaded(record.load(ticket)?),
+        Query::Progress {} => Answer::Progress(record.progress.as_deref()?.clone()),
+        Query::EncodedAnswer { question } => Answer::Question(match &record.answers {
+            Some(answers) => answers.status(question, record.end.is_some()),
+            None => QuestionStatus::Unknown,
+        }),
+        Query::IsWanted { ticket } => Answer::IsWanted(record.wants(ticket)),
     })
 }
 
@@ -128,8 +139,8 @@ impl<W: Workflow> StateMachine for Run<W> {
         }),
         is_keyed: true,
         // A backlog refuses only the listed commands. The others concern runs that were admitted.
-        commands: &["start"],
-        internal: &["report", "wake"],
+        commands: &["start", "start_child"],
+        internal: &["report", "wake", "start_child", "tell_child", "child_ended"],
         workflow_backlog: Some(W::BACKLOG_MAX),
         ..Options::NONE
     };
@@ -183,7 +194,8 @@ impl<W: Workflow> Replicated for Run<W> {
 
     const NAME: &'static str = STATE_NAME;
     const IS_KEYED: bool = true;
-    const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] = &["mark_committed", "load"];
+    const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] =
+        &["mark_committed", "load", "is_wanted"];
     const TOOL_ADAPTER: Option<ToolAdapter> = Some(tools::adapter::<W>());
     const INDEX_TYPES: &'static [IndexType] = &[
         IndexType {
@@ -207,7 +219,14 @@ impl<W: Workflow> Replicated for Run<W> {
     ];
 
     fn reply_to_json(operation: &str) -> json::ToJson {
-        if operation == OUTPUT { json::typed::<W::Output> } else { json::untyped }
+        let question = operation.strip_prefix(ANSWER);
+        let declared = W::SIGNALS.iter().find(|signal| Some(signal.name) == question);
+        match (operation, declared.and_then(|question| question.answer)) {
+            (_, Some(answer)) => answer.value.to_json,
+            (OUTPUT, None) => json::typed::<W::Output>,
+            ("progress", None) => progress_to_json,
+            (_, None) => json::untyped,
+        }
     }
 
     fn state_digest(&self) -> Option<StateDigest> {
@@ -223,6 +242,14 @@ impl<W: Workflow> KeyedState for Run<W> {
 impl<W: Workflow> RunCx for Cx<Run<W>> {
     fn now(&self) -> WallTime {
         self.time()
+    }
+
+    fn own_key(&self) -> String {
+        self.key().to_owned()
+    }
+
+    fn replaces_ended_run(&self) -> bool {
+        W::REPLACES_ENDED_RUN && !self.has_former_rules()
     }
 
     fn group_version(&self) -> u32 {
@@ -243,6 +270,10 @@ impl<W: Workflow> RunCx for Cx<Run<W>> {
 
     fn send_ticket(&mut self, sink: &str, ticket: u64) {
         internal::send_ticket(self, sink, ticket);
+    }
+
+    fn send_to_run(&mut self, family: &str, key: &str, command: Command) {
+        internal::send_to_run(self, family, key, &command);
     }
 
     fn set_timer(&mut self, at: Option<WallTime>) {
@@ -267,3 +298,6 @@ impl<W: Workflow> RunCx for Cx<Run<W>> {
 
 /// Stands for the output of a run where replies are named by their operations.
 pub(crate) const OUTPUT: &str = "#output";
+
+/// Followed by the name of a question, this stands for its answer in the same way.
+pub(crate) const ANSWER: &str = "#answer ";

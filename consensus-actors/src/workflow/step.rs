@@ -207,6 +207,6 @@ impl Flow {
         action: Result<Action<'a>>,
     ) -> Request<'a> {
         let action = self.or_stuck(format_args!("an option of {name:?} is invalid"), action).await;
-        Request { kind: Kind::Step, name, deadline: None, action: Some(action) }
+        Request { action: Some(action), ..Request::new(Kind::Step, name, None) }
     }
 }

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use consensus_core::{WallTime, internal::Trigger, replica::REPLY_BYTES_MAX};
 
 use super::{
+    brood::{Brood, Launch},
     commands::{Command, Next, Receipt, Refusal, Reply, Report},
-    history::{Deadline, Finish, Kind, Operation, Outcome, Planned},
+    history::{Deadline, Ending, Finish, Kind, Operation, Outcome, Planned},
     limits::{
-        CONCURRENT_STEPS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX, SIGNALS_MAX, VALUE_BYTES_MAX,
-        encode_value, shortened,
+        CHILDREN_MAX, CONCURRENT_STEPS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX, RESULT_BYTES_MAX,
+        SIGNALS_MAX, VALUE_BYTES_MAX, encode_value, shortened,
     },
     record::{Record, RunCx, apply},
     values::read_stored,
@@ -23,11 +24,24 @@ struct TestCx {
     number: u64,
     tickets: Vec<u64>,
     has_former_rules: bool,
+    messages: Vec<(String, Command)>,
 }
 
 impl RunCx for TestCx {
     fn now(&self) -> WallTime {
         self.now
+    }
+
+    fn own_key(&self) -> String {
+        "parent".to_owned()
+    }
+
+    fn replaces_ended_run(&self) -> bool {
+        false
+    }
+
+    fn send_to_run(&mut self, _: &str, key: &str, command: Command) {
+        self.messages.push((key.to_owned(), command));
     }
 
     fn group_version(&self) -> u32 {
@@ -66,6 +80,10 @@ struct TestRun {
     cx: TestCx,
 }
 
+fn done(finish: Option<Finish>, next: Option<Next>) -> Report {
+    Report::Done { finish, next: next.map(Box::new), said: Box::default() }
+}
+
 fn longest_name() -> String {
     "n".repeat(NAME_BYTES_MAX)
 }
@@ -89,8 +107,29 @@ impl TestRun {
             operation: Operation { kind, name: longest_name() },
             deadline: Some(Deadline::After(Duration::from_secs(1))),
             is_uncancellable,
+            signals: Vec::new(),
+            children: None,
         });
-        self.report(Report::Done { finish: None, next: Some(Next::Begin(planned.collect())) });
+        self.report(done(None, Some(Next::Begin(planned.collect()))));
+    }
+
+    fn begin_children(&mut self, children: Vec<(String, Bytes)>) {
+        let launch = Launch {
+            family: "children".to_owned(),
+            family_of_parent: "parents".to_owned(),
+            origin: 1,
+            children,
+            is_detached: false,
+            ignores_endings: false,
+        };
+        let planned = Planned {
+            operation: Operation { kind: Kind::Children, name: longest_name() },
+            deadline: None,
+            is_uncancellable: false,
+            signals: Vec::new(),
+            children: Some(launch),
+        };
+        self.report(done(None, Some(Next::Begin(vec![planned]))));
     }
 
     fn apply(&mut self, command: Command) -> Reply {
@@ -107,7 +146,7 @@ impl TestRun {
     }
 
     fn finish(&mut self, outcome: Outcome) {
-        self.report(Report::Done { finish: Some(Finish { at: self.cx.now, outcome }), next: None });
+        self.report(done(Some(Finish { at: self.cx.now, outcome }), None));
     }
 
     fn commit(&mut self) -> Reply {
@@ -147,9 +186,11 @@ fn time_of_a_run_stays_with_the_log() {
         operation: Operation { kind: Kind::Sleep, name: String::new() },
         deadline: Some(Deadline::At(wrong_time + Duration::from_secs(1))),
         is_uncancellable: false,
+        signals: Vec::new(),
+        children: None,
     };
     let finish = Finish { at: wrong_time, outcome: Outcome::Rejected(String::new()) };
-    run.report(Report::Done { finish: Some(finish), next: Some(Next::Begin(vec![sleep])) });
+    run.report(done(Some(finish), Some(Next::Begin(vec![sleep]))));
 
     let [step] = &run.record().history.entries[..] else { panic!("the run sleeps for an hour") };
     assert_eq!(step.finish.as_ref().map(|finish| finish.at), Some(run.cx.now));
@@ -248,7 +289,7 @@ fn failing_step_can_be_skipped() {
 /// Lets a run finish its step, restart, and begin the next one. Returns what goes into its key.
 fn next_round(run: &mut TestRun) -> (u64, u64) {
     run.finish(Outcome::Rejected(String::new()));
-    run.report(Report::Done { finish: None, next: Some(Next::Restart { input: Bytes::new() }) });
+    run.report(done(None, Some(Next::Restart { input: Bytes::new() })));
     run.begin(Kind::Step, 1, false);
     let occurrence = run.record().history.occurrence(0, &longest_name());
     (occurrence.restart, occurrence.earlier)
@@ -318,4 +359,102 @@ fn largest_run_fits_into_a_reply() {
     while run.signal(&longest_name()).is_ok() {}
     assert!(rmp_serde::to_vec_named(&run.record().load(None)).unwrap().len() < REPLY_BYTES_MAX);
     assert!(rmp_serde::to_vec_named(&run.record().describe()).unwrap().len() < REPLY_BYTES_MAX);
+}
+
+// Goal: the endings of the most children fit into a history, whatever they have. No ending is lost, and
+// only the first one of each child counts.
+#[test]
+fn endings_of_all_children_fit() {
+    let mut run = TestRun::default();
+    run.apply(Command::start(largest_value())).unwrap();
+    let children = (0..CHILDREN_MAX).map(|number| (format!("{number:036}"), Bytes::new()));
+    run.begin_children(children.collect());
+    let endings =
+        [Ending::Failed(shortened(&"x".repeat(999))), Ending::Completed(vec![7; 300].into())];
+    for (number, (_, start)) in std::mem::take(&mut run.cx.messages).into_iter().enumerate() {
+        let Command::StartChild { parent, .. } = start else { panic!("it is no start") };
+        assert_eq!(run.record().status(), Status::Waiting);
+        for ending in [endings[number % 2].clone(), Ending::Abandoned] {
+            parent.send(ending, &mut run.cx);
+            let (_, ended) = run.cx.messages.pop().unwrap();
+            run.apply(ended).unwrap();
+        }
+    }
+    let history = &run.record().history;
+    assert!(history.result_bytes() <= RESULT_BYTES_MAX);
+    let brood = Brood::of_outcome(&history.entries[0].finish.as_ref().unwrap().outcome).unwrap();
+    let statuses = brood.members.iter().map(|(_, ending)| ending.as_ref().unwrap().status());
+    assert!(
+        statuses.eq([Status::Failed, Status::Completed].into_iter().cycle().take(CHILDREN_MAX))
+    );
+    assert!(rmp_serde::to_vec_named(&run.record().load(None)).unwrap().len() < REPLY_BYTES_MAX);
+    assert!(rmp_serde::to_vec_named(&run.record().describe()).unwrap().len() < REPLY_BYTES_MAX);
+}
+
+fn end(ending: Ending<Bytes>) -> Option<Next> {
+    Some(Next::End { ending, keep_for: Duration::ZERO, last_operations: None })
+}
+
+// Goal: a retry knows of the signals and the cancellation that have arrived since the failure.
+#[test]
+fn failed_run_remembers_for_a_retry() {
+    let failed_run = || {
+        let mut run = TestRun::at(Kind::Transaction, 1);
+        let finish = Finish { at: run.cx.now, outcome: Outcome::Refused(Bytes::new()) };
+        run.report(done(Some(finish), end(Ending::Failed(String::new()))));
+        run
+    };
+    let mut run = failed_run();
+    assert_eq!(run.signal("paid"), Ok(Receipt::Ignored));
+    assert_eq!(run.apply(Command::Retry { force: false }), Ok(Receipt::Accepted));
+    assert_eq!(run.record().signals.iter().count(), 1);
+
+    let mut run = failed_run();
+    assert_eq!(run.apply(Command::Cancel {}), Ok(Receipt::Ignored));
+    assert_eq!(run.apply(Command::Retry { force: true }), Err(Refusal::WentOnAfterFailure));
+}
+
+// Goal: a pause defers a cancellation, and does not let a step outlive its key unnoticed.
+#[test]
+fn long_pause_stops_an_attempted_step() {
+    let paused_run = || {
+        let mut run = TestRun::at(Kind::Step, 1);
+        run.report(Report::Failed { error: String::new(), pause: Duration::from_secs(1) });
+        run.apply(Command::Pause {}).unwrap();
+        run
+    };
+    let mut run = paused_run();
+    run.apply(Command::Cancel {}).unwrap();
+    assert!(run.outcomes().is_empty());
+
+    let mut run = paused_run();
+    run.cx.now = WallTime(86_400_000);
+    run.apply(Command::Resume {}).unwrap();
+    assert_eq!(run.apply(Command::Retry { force: false }), Err(Refusal::NeedsForce));
+    assert!(run.cx.tickets.is_empty());
+}
+
+// Goal: a parent from an older backup than its child gets that child's ending. It goes on only by force
+// if it has waited for long.
+#[test]
+fn restored_parent_adopts_its_child() {
+    let launch = |parent: &mut TestRun| {
+        parent.apply(Command::start(Bytes::new())).unwrap();
+        parent.begin_children(vec![("child".to_owned(), Bytes::new())]);
+        parent.cx.messages.pop().unwrap().1
+    };
+    let mut child = TestRun::default();
+    child.apply(launch(&mut TestRun::default())).unwrap();
+    let ending = Ending::Completed(Bytes::from_static(b"paid"));
+    child.report(done(None, end(ending.clone())));
+
+    let mut restored = TestRun::default();
+    restored.cx.number = 1_000;
+    child.apply(launch(&mut restored)).unwrap();
+    restored.record.as_mut().unwrap().hold(WallTime(0), false);
+    restored.cx.now = WallTime(86_400_000);
+    assert_eq!(restored.apply(Command::Release { force: false }), Err(Refusal::KeysMayHaveExpired));
+    restored.apply(child.cx.messages.pop().unwrap().1).unwrap();
+    let outcome = &restored.record().history.entries[0].finish.as_ref().unwrap().outcome;
+    assert_eq!(Brood::of_outcome(outcome).unwrap().members[0].1, Some(ending));
 }

@@ -9,8 +9,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
 use super::{
+    answers::QuestionStatus,
     commands::{Command, Reply},
-    definition::{SignalType, Workflow},
+    definition::{SignalType, Workflow, encode_input},
     limits::encode_value,
     state::EncodedEnding,
     values::Strict,
@@ -55,7 +56,7 @@ pub(super) const INTERFACE: Interface = Interface {
         operation("cancel_now", "Cancels a restored run without letting it catch up.", &[]),
         operation(
             "retry",
-            "Repeats the open operations now. With `force`, even if they may take effect twice.",
+            "Repeats the open operations now, or lets a failed run go on. With `force`, even if they may take effect twice.",
             &[Argument { name: "force", kind: "bool" }],
         ),
         operation(
@@ -75,17 +76,37 @@ pub(super) const INTERFACE: Interface = Interface {
         operation("mark_committed", "Notes that a transaction of the run commits.", &[]),
         operation("report", "Records what an attempt has found out.", &[]),
         operation("wake", "Ends a wait or a pause, or deletes the run after its end.", &[]),
+        operation(
+            "ask",
+            "Sends a question, and replies with its number. Give exactly one argument, which has its name.",
+            &[Argument { name: "QUESTION", kind: "the question's type" }],
+        ),
+        operation("pause", "Lets the run begin nothing until it is resumed.", &[]),
+        operation("resume", "Lets a paused run go on.", &[]),
+        operation("start_child", "Starts the run for a parent.", &[]),
+        operation("tell_child", "Brings an order of the run's parent.", &[]),
+        operation("child_ended", "Brings the ending of a child.", &[]),
     ],
     queries: &[
         operation("summary", "Returns the run's status, what it waits for, and its error.", &[]),
         operation("describe", "Returns the run with its input, history and output.", &[]),
         operation("encoded_ending", "Returns the run's end as Rust clients read it.", &[]),
         operation("load", "Returns what a replay needs.", &[]),
+        operation("progress", "Returns what the function has last shown.", &[]),
+        operation(
+            "encoded_answer",
+            "Returns the answer to a question as Rust clients read it.",
+            &[Argument { name: "question", kind: "u64" }],
+        ),
+        operation("is_wanted", "Returns whether an attempt should go on.", &[]),
     ],
 };
 
 /// The name under which the replies have the schema of the route that waits for a run.
 pub(crate) const RESULT_SCHEMA: &str = "result";
+
+/// The same for the route that waits for an answer.
+pub(crate) const ANSWER_SCHEMA: &str = "answer";
 
 pub(super) const fn adapter<W: Workflow>() -> ToolAdapter {
     ToolAdapter {
@@ -95,7 +116,15 @@ pub(super) const fn adapter<W: Workflow>() -> ToolAdapter {
             types.add_arguments(arguments);
             types.add_replies(replies);
         },
-        operator_commands: &["cancel_now", "retry", "skip", "abandon", "release"],
+        operator_commands: &[
+            "cancel_now",
+            "retry",
+            "skip",
+            "abandon",
+            "release",
+            "pause",
+            "resume",
+        ],
     }
 }
 
@@ -106,6 +135,12 @@ pub(super) fn encode_argument<T: Serialize + DeserializeOwned>(
 ) -> Result<Bytes> {
     let Strict::<T>(value) = read_argument(name, value).map_err(invalid)?;
     encode_value(&value)
+}
+
+/// Does the same for the input of a workflow, which may refuse it.
+pub(super) fn read_input<W: Workflow>(name: &str, value: RawArgument<'_>) -> Result<Bytes> {
+    let Strict::<W>(input) = read_argument(name, value).map_err(invalid)?;
+    encode_input(&input)
 }
 
 fn invalid(reason: String) -> Error {
@@ -124,7 +159,7 @@ struct Types {
 impl Types {
     fn of<W: Workflow>() -> Self {
         Self {
-            encode_input: encode_argument::<W>,
+            encode_input: read_input::<W>,
             input_schema: Schemas::of_type::<W>,
             output_schema: Schemas::of_type::<W::Output>,
             signals: W::SIGNALS,
@@ -139,7 +174,14 @@ impl Types {
         };
         let command = match (operation.name, &sorted_by_name(&call.arguments)[..]) {
             ("start", &[("input", input)]) => Command::start((self.encode_input)("input", input)?),
-            ("signal", arguments) => self.signal(arguments)?,
+            ("signal", arguments) => {
+                let (name, value) = self.signal(arguments, false)?;
+                Command::Signal { name, value }
+            }
+            ("ask", arguments) => {
+                let (name, value) = self.signal(arguments, true)?;
+                Command::Ask { name, value }
+            }
             ("skip", &[("position", position), ("result", result)]) => {
                 let (RawArgument::Json(result) | RawArgument::Text(result)) = result;
                 json::check(result.as_bytes())
@@ -157,45 +199,54 @@ impl Types {
         Ok((encode(&ForKey(key.to_owned(), command))?, may_batch))
     }
 
-    fn signal(&self, arguments: &[(&str, RawArgument<'_>)]) -> Result<Command> {
+    fn declared(&self, are_questions: bool) -> impl Iterator<Item = &SignalType> {
+        self.signals.iter().filter(move |signal| signal.answer.is_some() == are_questions)
+    }
+
+    /// Returns the name and the value of a signal or a question.
+    fn signal(
+        &self,
+        arguments: &[(&str, RawArgument<'_>)],
+        is_question: bool,
+    ) -> Result<(String, Bytes)> {
         if let &[(name, value)] = arguments
-            && let Some(signal) = self.signals.iter().find(|signal| signal.name == name)
+            && let Some(signal) = self.declared(is_question).find(|signal| signal.name == name)
         {
-            return Ok(Command::Signal {
-                name: name.to_owned(),
-                value: (signal.encode)(name, value)?,
-            });
+            return Ok((name.to_owned(), (signal.encode)(name, value)?));
         }
-        let declared = listed(self.signals.iter().map(|signal| signal.name));
+        let kind = if is_question { "question" } else { "signal" };
+        let declared = listed(self.declared(is_question).map(|signal| signal.name));
         Err(invalid(format!(
-            "the signal is unknown or missing; give exactly one, as in {{\"approval\":true}}; the \
-             workflow's `SIGNALS` are: {declared}"
+            "the {kind} is unknown or missing; give exactly one, as in {{\"approval\":true}}; those in \
+             the workflow's `SIGNALS` are: {declared}"
         )))
     }
 
     fn add_arguments(&self, schemas: &mut Schemas) {
         let object = |properties: Value, required: &[&str]| json!({ "type": "object", "properties": properties, "required": required });
         let start = object(json!({ "input": (self.input_schema)(schemas) }), &["input"]);
-        let mut signals = Map::new();
-        for signal in self.signals {
-            signals.insert(signal.name.to_owned(), (signal.schema)(schemas));
-        }
-        let mut signal = object(signals.into(), &[]);
-        signal["minProperties"] = 1.into();
-        signal["maxProperties"] = 1.into();
+        let [signal, ask] = [false, true].map(|are_questions| {
+            let declared = self.declared(are_questions);
+            let by_name = declared.map(|signal| (signal.name.to_owned(), (signal.schema)(schemas)));
+            let mut one_of_them = object(Map::from_iter(by_name).into(), &[]);
+            one_of_them["minProperties"] = 1.into();
+            one_of_them["maxProperties"] = 1.into();
+            one_of_them
+        });
         let force = object(json!({ "force": schemas.of_type::<bool>() }), &[]);
         let position = schemas.of_type::<u64>();
         let skip = object(json!({ "position": position, "result": {} }), &["position", "result"]);
         for (name, schema) in [
             ("start", start),
             ("signal", signal),
+            ("ask", ask),
             ("retry", force.clone()),
             ("release", force),
             ("skip", skip),
         ] {
             schemas.operations.insert((true, name), schema);
         }
-        for name in ["cancel", "cancel_now", "abandon"] {
+        for name in ["cancel", "cancel_now", "abandon", "pause", "resume"] {
             schemas.operations.insert((true, name), object(json!({}), &[]));
         }
     }
@@ -207,6 +258,16 @@ impl Types {
         schemas.add_reply::<Option<Summary>>(false, "summary");
         schemas.add_reply::<Option<Description>>(false, "describe");
         schemas.add_reply::<Option<EncodedEnding>>(false, "encoded_ending");
+        schemas.add_reply::<Option<QuestionStatus>>(false, "encoded_answer");
+        let shown = json!({ "value": {}, "at": schemas.of_type::<u64>() });
+        let progress = json!({ "type": ["object", "null"], "properties": shown });
+        schemas.operations.insert((false, "progress"), progress);
+        let answers =
+            self.signals.iter().filter_map(|question| Some((question.answer?.schema)(schemas)));
+        let answers = Vec::from_iter(answers);
+        let any_answer = if answers.is_empty() { json!({}) } else { json!({ "anyOf": answers }) };
+        let answer = json!({ "type": "object", "properties": { "answer": any_answer } });
+        schemas.operations.insert((false, ANSWER_SCHEMA), answer);
         let properties = json!({
             "status": schemas.of_type::<Status>(),
             "output": (self.output_schema)(schemas),

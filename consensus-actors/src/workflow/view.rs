@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use consensus_core::WallTime;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
+    brood::Brood,
     calls::decode_refusal,
     history::{Ending, Entry, Finish, Kind, Operation, Outcome, Stage, Task},
     limits::SIGNALS_MAX,
@@ -16,7 +17,10 @@ use crate::base::json::to_value;
 /// A description shows values up to this total, so that it fits into a reply.
 const SHOWN_BYTES_MAX: usize = 512 << 10;
 
-/// What a run does. The statuses before `Completed` are those of runs that are under way.
+/// A description names so many children of an operation.
+const SHOWN_CHILDREN_MAX: usize = 100;
+
+/// What a run does. The statuses before `Completed`, and `Paused`, are those of runs that are under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -25,7 +29,7 @@ pub enum Status {
     Running,
     /// An attempt has failed, and the operation is repeated.
     Retrying,
-    /// The run sleeps, or waits for a signal.
+    /// The run sleeps, or waits for a signal or for its children.
     Waiting,
     /// The run needs a corrected release or an operator.
     Stuck,
@@ -41,6 +45,8 @@ pub enum Status {
     Abandoned,
     /// Signals or a cancellation wait for the start of the run.
     Unstarted,
+    /// An operator has paused the run.
+    Paused,
 }
 
 impl<T> Ending<T> {
@@ -95,6 +101,25 @@ pub struct Description {
     pub open: Vec<OpenOperation>,
     /// The first 1,000 signals that it has not received.
     pub unread_signals: Vec<UnreadSignal>,
+    /// What it has last passed to [`Flow::show`](super::Flow::show); `null` before that.
+    #[serde(default)]
+    pub progress: Value,
+    /// The run that has started it as a child.
+    #[serde(default)]
+    pub parent: Option<RunName>,
+    /// The first 100 children for which it waits.
+    #[serde(default)]
+    pub open_children: Vec<RunName>,
+}
+
+/// Names a run of any workflow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunName {
+    /// Its family.
+    pub workflow: String,
+    /// Its key.
+    pub key: String,
 }
 
 /// An operation that has ended.
@@ -111,7 +136,8 @@ pub struct FinishedOperation {
     pub ended_at: WallTime,
     /// `done`, `elapsed`, `rejected`, `refused`, `gave_up`, `interrupted`, `cancelled` or `abandoned`.
     pub outcome: String,
-    /// Its result, or the reason why it has none.
+    /// Its result, or the reason why it has none. For children, it has their number and the first 100
+    /// endings, beginning with those that are not completed.
     pub value: Value,
 }
 
@@ -153,6 +179,8 @@ impl Record {
             Status::Unstarted
         } else if self.is_held {
             Status::Held
+        } else if self.is_paused {
+            Status::Paused
         } else if self.tasks.iter().any(Task::is_stuck) {
             Status::Stuck
         } else if self.tasks.iter().any(|task| task.error.is_some()) {
@@ -180,7 +208,7 @@ impl Record {
             version: self.history.version,
             started_at: self.history.id.started_at,
             ended_at: self.end.as_ref().map(|end| end.at),
-            waits_for: worst_task.map(|task| self.operation_of(task).to_string()),
+            waits_for: worst_task.map(|task| self.in_words(task)),
             wakes_at: self.wakes_at(),
             error,
         }
@@ -193,6 +221,13 @@ impl Record {
             Some(Ending::Completed(output)) => budget.show(output),
             Some(_) | None => Value::Null,
         };
+        let progress =
+            self.progress.as_ref().map_or(Value::Null, |shown| budget.show(&shown.value));
+        let open_children =
+            self.brood.as_ref().map(|brood| budget.name_open(brood)).unwrap_or_default();
+        let parent = self.parent.as_ref();
+        let parent = parent
+            .map(|parent| RunName { workflow: parent.family.clone(), key: parent.key.clone() });
         let positions = 0..self.history.entries.len();
         let history = positions.filter_map(|at| self.describe_finished(at, &mut budget)).collect();
         let describe_signal = |(name, value): &(String, Bytes)| UnreadSignal {
@@ -208,11 +243,15 @@ impl Record {
             history,
             open: self.tasks.iter().map(|task| self.describe_open(task)).collect(),
             unread_signals: self.signals.iter().take(SIGNALS_MAX).map(describe_signal).collect(),
+            progress,
+            parent,
+            open_children,
         }
     }
 
     fn describe_finished(&self, position: usize, budget: &mut Budget) -> Option<FinishedOperation> {
-        let Entry { operation: Operation { kind, name }, finish } = &self.history.entries[position];
+        let Entry { operation: Operation { kind, name }, finish, .. } =
+            &self.history.entries[position];
         let (ended_at, (outcome, value)) = match finish {
             Some(Finish { at, outcome }) => (*at, budget.show_outcome(outcome)),
             None => (self.end.as_ref()?.at, ("abandoned", Value::Null)),
@@ -241,8 +280,19 @@ impl Record {
         }
     }
 
+    fn in_words(&self, task: &Task) -> String {
+        let operation = self.operation_of(task);
+        match &self.brood {
+            Some(brood) => format!("{operation}, {} of {}", brood.open, brood.members.len()),
+            None => operation.to_string(),
+        }
+    }
+
     fn operation_of(&self, task: &Task) -> Operation {
         match task.position {
+            Some(_) if !task.signals.is_empty() => {
+                Operation { kind: Kind::Select, name: task.signals.join(", ") }
+            }
             Some(position) => self.history.entries[position].operation.clone(),
             None => Operation { kind: Kind::Replay, name: String::new() },
         }
@@ -255,13 +305,45 @@ struct Budget {
 
 impl Budget {
     fn show(&mut self, encoded: &[u8]) -> Value {
-        if let Some(bytes_left) = self.bytes_left.checked_sub(encoded.len())
+        if self.spend(encoded.len())
             && let Ok(value) = to_value(encoded)
         {
-            self.bytes_left = bytes_left;
             return value;
         }
         format!("({} bytes are not shown)", encoded.len()).into()
+    }
+
+    /// Returns whether there is room for so many bytes, and takes it.
+    fn spend(&mut self, bytes: usize) -> bool {
+        let left = self.bytes_left.checked_sub(bytes);
+        self.bytes_left = left.unwrap_or(self.bytes_left);
+        left.is_some()
+    }
+
+    fn name_open(&mut self, brood: &Brood) -> Vec<RunName> {
+        let open = brood.members.iter().filter(|(_, ending)| ending.is_none());
+        let shown = open.take(SHOWN_CHILDREN_MAX).take_while(|(key, _)| self.spend(key.len()));
+        shown.map(|(key, _)| RunName { workflow: brood.family.clone(), key: key.clone() }).collect()
+    }
+
+    fn show_children(&mut self, mut brood: Brood) -> Value {
+        /// What the names of an ending's fields take.
+        const FIELD_BYTES: usize = 32;
+        let count = brood.members.len();
+        brood.members.sort_by_key(|(_, ending)| matches!(ending, Some(Ending::Completed(_))));
+        let mut endings = Vec::new();
+        for (key, ending) in brood.members.into_iter().take(SHOWN_CHILDREN_MAX) {
+            let Some(ending) = ending.filter(|_| self.spend(key.len() + FIELD_BYTES)) else {
+                break;
+            };
+            let value = match &ending {
+                Ending::Completed(output) => self.show(output),
+                Ending::Failed(reason) if self.spend(reason.len()) => reason.as_str().into(),
+                Ending::Failed(_) | Ending::Cancelled | Ending::Abandoned => Value::Null,
+            };
+            endings.push(json!({ "key": key, "status": ending.status(), "value": value }));
+        }
+        json!({ "workflow": brood.family, "count": count, "endings": endings })
     }
 
     fn show_outcome(&mut self, outcome: &Outcome) -> (&'static str, Value) {
@@ -275,6 +357,13 @@ impl Budget {
             Outcome::Interrupted(cause) => ("interrupted", cause.as_str().into()),
             Outcome::Elapsed => ("elapsed", Value::Null),
             Outcome::Cancelled => ("cancelled", Value::Null),
+            Outcome::Signal(signal) => {
+                let (name, value) = &**signal;
+                ("done", json!({ name: self.show(value) }))
+            }
+            Outcome::Children(_) => {
+                ("done", Brood::of_outcome(outcome).map(|brood| self.show_children(brood)).into())
+            }
         }
     }
 }

@@ -179,3 +179,19 @@ async fn new_feed_lists_earlier_data() -> Result {
     }
     Ok(())
 }
+
+// Goal: a moment does not pretend that a copy with later changes is a copy of itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn moment_refuses_a_later_cursor() -> Result {
+    in_both_storages(async |server, tills| {
+        let mut cursor = None;
+        read(&tills, &mut cursor).await?;
+        let moment = server.node.moment(&tills).await?;
+        book(&tills, "a", 1).await?;
+        read(&tills, &mut cursor).await?;
+        let in_moment = read(&tills.as_of(&moment), &mut cursor).await;
+        assert_eq!(code_of(in_moment), Some(Code::InvalidArgument));
+        Ok(())
+    })
+    .await
+}

@@ -5,6 +5,7 @@ mod reports;
 mod sinks;
 mod time;
 mod update;
+mod workflow_features;
 mod workflows;
 
 use std::{

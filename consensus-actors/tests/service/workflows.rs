@@ -97,10 +97,6 @@ impl Workflow for Trial {
     type Services = Shop;
     const SIGNALS: &[SignalType] = &[APPROVAL.declared()];
 
-    fn concurrency(name: &str) -> usize {
-        if name == "ship" { 8 } else { 64 }
-    }
-
     async fn run(&self, flow: &mut Flow, shop: &Shop) -> Result<String, Stop> {
         let parcel = 3_600;
         let wallet = shop.wallets.at("ada");

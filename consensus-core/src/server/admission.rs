@@ -169,7 +169,7 @@ fn check_effects(
     // Steps have time limits, so the outbox of a workflow drains without any of the requests below.
     let waiting = replica.effects().outbox().len();
     if let Some(backlog) = replica.state_type().effects.workflow_backlog
-        && waiting >= backlog.saturating_mul(INDIRECT_STARTS_FACTOR)
+        && replica.ticket_count() >= backlog.saturating_mul(INDIRECT_STARTS_FACTOR)
         && replica.has_effects(request)
         // After a restore, the runs that messages start are held, and add no work.
         && !replica.effects().is_suspended()
@@ -195,7 +195,7 @@ fn check_effects(
 
 /// Returns whether a request starts a run of a tenant that has used up its share of the backlog.
 fn exceeds_share(replica: &AnyReplica, shares: &Shares, request: &[u8]) -> bool {
-    let waiting = replica.effects().outbox().len();
+    let waiting = replica.ticket_count();
     let limit = replica.state_type().effects.workflow_backlog.unwrap_or(usize::MAX);
     // An error ends the search at the first such command.
     let fail_on_excess = |command: &[u8]| {

@@ -21,7 +21,7 @@ use crate::{
     state::{
         containment::{Hold, Tracker},
         divergence::{Report, Verdict},
-        effects::{Item, sinks::SinkLimits},
+        effects::Item,
         history::{Builds, Entropy},
         releases::Release,
         replica::{
@@ -210,10 +210,10 @@ pub trait NodeView {
         None
     }
 
-    /// Returns how many calls of a sink may run at once; `None` if the node has no such sink yet.
-    fn sink_concurrency(&self, name: &str) -> Option<usize> {
+    /// Returns how many calls of a sink may run; `None` if the node has no such sink yet.
+    fn sink_limits(&self, name: &str) -> Option<super::Limits> {
         let _ = name;
-        Some(SinkLimits::DEFAULT.concurrency)
+        Some(super::Limits::default())
     }
 
     /// Returns the owners of the keys of a root.

@@ -24,6 +24,7 @@ mod interface;
 pub(crate) mod invariants;
 mod leaderless;
 mod leadership;
+mod limits;
 mod locks;
 mod number_jump;
 mod on_disk;
@@ -53,6 +54,7 @@ pub use self::{
         Config, Delivery, Effect, Event, Input, NewReplica, NodeView, Now, ProtocolInput,
         ProtocolOutput, Receiver, Refusal, Route, TransactionStatus,
     },
+    limits::Limits,
 };
 use self::{
     backlog::Backlog,

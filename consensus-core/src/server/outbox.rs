@@ -103,8 +103,8 @@ struct Recipient {
     /// The queues of tickets whose time has come.
     turns: Turns<QueueId>,
     in_flight: Vec<InFlight>,
-    /// The limit of a sink for those, once the node has that sink.
-    sink_concurrency: Option<usize>,
+    /// Whether the node has the sink, so that `turns` has its limits.
+    has_sink: bool,
     /// The table that the name means, if the recipient is in a keyspace.
     table: Option<&'static str>,
 }
@@ -165,6 +165,9 @@ impl Outbox {
                     if let Some((at, _)) = recipient.waiting.first() {
                         wake_at = Some(earliest(wake_at, recipient.review_at.min(*at)));
                     }
+                    if let Some(at) = recipient.turns.next_room_at() {
+                        wake_at = Some(earliest(wake_at, at));
+                    }
                     break;
                 };
                 self.last_id += 1;
@@ -188,7 +191,7 @@ impl Outbox {
             let recipient = self.recipients.entry((message.kind(), name)).or_default();
             recipient.unsorted.push_back(message.clone());
             self.seen = message.revision();
-            if replica.state_type().effects.is_workflow() {
+            if is_ticket(replica, message) {
                 self.shares.add(Tenant::of_key(message.key()));
             }
         }
@@ -267,11 +270,14 @@ impl Recipient {
         if kind != Kind::SinkMessage {
             return IN_FLIGHT_MAX;
         }
-        if self.sink_concurrency.is_none() {
-            self.sink_concurrency = now.node.sink_concurrency(name);
+        // The program may add the sink at any moment, and with any limit. Until then, it is 1.
+        if !self.has_sink
+            && let Some(limits) = now.node.sink_limits(name)
+        {
+            self.turns.limits = limits;
+            self.has_sink = true;
         }
-        // The program may add the sink at any moment, and with any limit.
-        self.sink_concurrency.unwrap_or(1)
+        self.turns.limits.at_once
     }
 
     /// Moves the unsorted messages into their queues, up to one whose group is unknown.
@@ -283,7 +289,7 @@ impl Recipient {
             self.dissolve_queues();
         }
         while let Some(message) = self.unsorted.pop_front() {
-            let id = if replica.state_type().effects.is_workflow() {
+            let id = if is_ticket(replica, &message) {
                 Some(QueueId::Unordered(message.revision(), message.key().to_vec()))
             } else {
                 self.queue_for(now, name, &message)
@@ -356,7 +362,7 @@ impl Recipient {
             let Some(tenant) = queue_id.tenant() else { return Some(queue_id) };
             self.turns.push(tenant, queue_id);
         }
-        self.turns.start(free_places)
+        self.turns.start(now, free_places)
     }
 
     /// Removes a queue that has had its turn, and has nothing left to deliver.
@@ -422,6 +428,10 @@ impl Recipient {
 
 fn earliest(known: Option<Time>, time: Time) -> Time {
     known.map_or(time, |known| known.min(time))
+}
+
+fn is_ticket(replica: &AnyReplica, message: &Item) -> bool {
+    replica.state_type().effects.is_workflow() && message.kind() == Kind::SinkMessage
 }
 
 fn is_in_outbox(replica: &AnyReplica, revision: u64) -> bool {

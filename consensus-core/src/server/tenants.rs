@@ -3,9 +3,18 @@
 //! The tenant of a run is its key up to the first `/`. Keys without one share a tenant. Only the
 //! leader keeps these numbers, and a new one counts afresh.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
+    time::Duration,
+};
 
 use twox_hash::XxHash3_64;
+
+use super::Limits;
+use crate::base::time::Time;
+
+/// For so long a start counts towards a rate.
+const RATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// A tenant may run so many tickets for each place that it leaves free. Without free places, its
 /// hanging steps would block all other tenants.
@@ -58,21 +67,32 @@ impl Shares {
 /// tenant whose steps are slow does not take over all places.
 pub(super) struct Turns<T> {
     lines: BTreeMap<Tenant, Line<T>>,
-    /// The rank of each line in which a ticket waits.
+    /// The rank of each line whose next ticket is within the limits of a tenant.
     ranks: BTreeSet<(usize, u64, Tenant)>,
     last_turn: u64,
+    pub(super) limits: Limits,
+    /// If a rate is limited: the starts that still count, each with the time at which that ends.
+    recent: VecDeque<(Time, Tenant)>,
 }
 
 struct Line<T> {
     waiting: VecDeque<T>,
     running: usize,
+    /// How many of the recent starts are the tenant's.
+    recent: usize,
     /// Among lines with equally many running tickets, the lowest number goes first.
     turn: u64,
 }
 
 impl<T> Default for Turns<T> {
     fn default() -> Self {
-        Self { lines: BTreeMap::new(), ranks: BTreeSet::new(), last_turn: 0 }
+        Self {
+            lines: BTreeMap::new(),
+            ranks: BTreeSet::new(),
+            last_turn: 0,
+            limits: Limits::at_once(1),
+            recent: VecDeque::new(),
+        }
     }
 }
 
@@ -82,7 +102,13 @@ impl<T> Turns<T> {
     }
 
     /// Returns the ticket for one of the free places. It counts as running until [`Self::finish`].
-    pub(super) fn start(&mut self, free_places: usize) -> Option<T> {
+    pub(super) fn start(&mut self, now: Time, free_places: usize) -> Option<T> {
+        while let Some((_, tenant)) = self.recent.pop_front_if(|(until, _)| *until <= now) {
+            self.change(tenant, |line| line.recent -= 1);
+        }
+        if self.limits.per_second.is_some_and(|max| self.recent.len() >= max) {
+            return None;
+        }
         let &(running, _, tenant) = self.ranks.first()?;
         // A program without tenants may use all places.
         let has_name = tenant != Tenant::of_key(b"");
@@ -91,11 +117,19 @@ impl<T> Turns<T> {
         }
         self.last_turn += 1;
         let turn = self.last_turn;
+        let has_rate = self.limits.has_rate();
+        self.recent.extend(has_rate.then_some((now + RATE_WINDOW, tenant)));
         self.change(tenant, |line| {
             line.running += 1;
+            line.recent += usize::from(has_rate);
             line.turn = turn;
             line.waiting.pop_front()
         })
+    }
+
+    /// Returns when a rate may admit a further ticket.
+    pub(super) fn next_room_at(&self) -> Option<Time> {
+        self.recent.front().map(|(until, _)| *until)
     }
 
     pub(super) fn finish(&mut self, tenant: Tenant) {
@@ -106,13 +140,15 @@ impl<T> Turns<T> {
     fn change<R>(&mut self, tenant: Tenant, change: impl FnOnce(&mut Line<T>) -> R) -> R {
         let line = self.lines.entry(tenant).or_insert_with(|| {
             self.last_turn += 1;
-            Line { waiting: VecDeque::new(), running: 0, turn: self.last_turn }
+            Line { waiting: VecDeque::new(), running: 0, recent: 0, turn: self.last_turn }
         });
         self.ranks.remove(&(line.running, line.turn, tenant));
         let result = change(line);
-        if !line.waiting.is_empty() {
+        let has_room = self.limits.tenant_at_once.is_none_or(|max| line.running < max)
+            && self.limits.tenant_per_second.is_none_or(|max| line.recent < max);
+        if !line.waiting.is_empty() && has_room {
             self.ranks.insert((line.running, line.turn, tenant));
-        } else if line.running == 0 {
+        } else if line.waiting.is_empty() && line.running == 0 && line.recent == 0 {
             self.lines.remove(&tenant);
         }
         result
@@ -131,12 +167,18 @@ mod tests {
         for key in ["slow/1", "slow/2", "slow/3", "quick/1", "quick/2", "plain", "other"] {
             turns.push(tenant(key), key);
         }
-        assert_eq!([(); 3].map(|()| turns.start(3).unwrap()), ["slow/1", "quick/1", "plain"]);
+        assert_eq!(
+            [(); 3].map(|()| turns.start(Time::ZERO, 3).unwrap()),
+            ["slow/1", "quick/1", "plain"]
+        );
         turns.finish(tenant("quick/1"));
-        assert_eq!(turns.start(3), Some("quick/2"));
+        assert_eq!(turns.start(Time::ZERO, 3), Some("quick/2"));
         turns.finish(tenant("other"));
-        assert_eq!([(); 3].map(|()| turns.start(3).unwrap()), ["other", "slow/2", "slow/3"]);
-        assert_eq!(turns.start(3), None);
+        assert_eq!(
+            [(); 3].map(|()| turns.start(Time::ZERO, 3).unwrap()),
+            ["other", "slow/2", "slow/3"]
+        );
+        assert_eq!(turns.start(Time::ZERO, 3), None);
     }
 
     // Goal: tenants whose steps hang leave places for the next one.
@@ -146,11 +188,31 @@ mod tests {
         let mut free_places = 64;
         let mut fill = |key: &str| {
             (0..100).for_each(|_| turns.push(Tenant::of_key(key.as_bytes()), ()));
-            while free_places > 0 && turns.start(free_places).is_some() {
+            while free_places > 0 && turns.start(Time::ZERO, free_places).is_some() {
                 free_places -= 1;
             }
             free_places
         };
         assert_eq!([fill("a/1"), fill("b/1"), fill("c/1")], [8, 1, 0]);
+    }
+
+    // Goal: a tenant at its limits holds up no other one, and each start counts for one second.
+    #[test]
+    fn limits_hold_for_all_and_for_each_tenant() {
+        let tenant = |key: &str| Tenant::of_key(key.as_bytes());
+        let limits = Limits::default().per_second(4).each_tenant(2).each_tenant_per_second(3);
+        let mut turns = Turns { limits, ..Turns::default() };
+        let start_all = |turns: &mut Turns<&str>, millis| {
+            let now = Time::ZERO + Duration::from_millis(millis);
+            String::from_iter(std::iter::from_fn(|| turns.start(now, 64)))
+        };
+        (0..9).for_each(|_| turns.push(tenant("a/"), "a"));
+        assert_eq!(start_all(&mut turns, 0), "aa");
+        (0..2).for_each(|_| turns.finish(tenant("a/")));
+        assert_eq!(start_all(&mut turns, 500), "a");
+        (0..2).for_each(|_| turns.push(tenant("b/"), "b"));
+        assert_eq!(start_all(&mut turns, 999), "b");
+        assert_eq!(turns.next_room_at(), Some(Time::ZERO + RATE_WINDOW));
+        assert_eq!(start_all(&mut turns, 1_000), "ab");
     }
 }

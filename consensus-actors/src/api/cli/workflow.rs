@@ -65,6 +65,22 @@ pub(super) enum WorkflowVerb {
         #[arg(long, value_name = "KEY")]
         idempotency_key: Option<String>,
     },
+    /// Asks a run a question, and prints its answer.
+    Ask {
+        #[command(flatten)]
+        run: Run,
+        /// The name of the question.
+        name: String,
+        /// Its value as JSON, or `-` to read it from standard input.
+        #[arg(allow_negative_numbers = true)]
+        value: String,
+        /// Asks only once, even if you repeat the subcommand with this key.
+        #[arg(long, value_name = "KEY")]
+        idempotency_key: Option<String>,
+        /// Gives up after this time, with exit code 3. The question stays open. Default: never.
+        #[arg(long, value_name = "DURATION")]
+        timeout: Option<String>,
+    },
     /// Waits for the end of a run, and prints its output. Fails unless the run has completed.
     Wait {
         #[command(flatten)]
@@ -82,7 +98,7 @@ pub(super) enum WorkflowVerb {
         /// Lists the runs with this status. Default: all that are under way.
         #[arg(long, value_parser = [
             "running", "retrying", "waiting", "stuck", "held",
-            "completed", "failed", "cancelled", "abandoned", "unstarted",
+            "completed", "failed", "cancelled", "abandoned", "unstarted", "paused",
         ])]
         status: Option<String>,
     },
@@ -94,8 +110,18 @@ pub(super) enum WorkflowVerb {
         #[arg(long)]
         now: bool,
     },
-    /// Repeats the open operations of a run now. --all selects the stuck runs.
-    Retry(Selection),
+    /// Repeats the open operations of a run now, or lets a failed run go on. --all selects the stuck runs.
+    Retry {
+        #[command(flatten)]
+        runs: ForcedSelection,
+        /// Lets --all select the failed runs instead.
+        #[arg(long, conflicts_with = "key")]
+        failed: bool,
+    },
+    /// Lets a run begin nothing until it is resumed. --all selects the runs that are under way.
+    Pause(Selection),
+    /// Lets a paused run go on. --all selects the paused runs.
+    Resume(Selection),
     /// Gives a failing step or a stuck or held operation a result, or drops an unreadable signal.
     Skip {
         #[command(flatten)]
@@ -109,7 +135,7 @@ pub(super) enum WorkflowVerb {
     /// Ends a run at once, without any clean-up.
     Abandon(Run),
     /// Lets a run go on that is held after a restore. --all selects the held runs.
-    Release(Selection),
+    Release(ForcedSelection),
 }
 
 #[derive(Debug, Args)]
@@ -138,6 +164,12 @@ pub(super) struct Selection {
     /// Selects all such runs instead of one.
     #[arg(long, conflicts_with = "key")]
     all: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ForcedSelection {
+    #[command(flatten)]
+    runs: Selection,
     /// Goes on even if an operation may then take effect twice, or after a cancellation. Check its
     /// receiver first.
     #[arg(long)]
@@ -152,22 +184,34 @@ pub(super) fn workflow(verb: WorkflowVerb) -> Result<ExitCode> {
         WorkflowVerb::Signal { run, name, value, idempotency_key } => {
             run.send("signal", &json!({ name: read_json(&value)? }), idempotency_key.as_deref())
         }
-        WorkflowVerb::Wait { run, timeout } => {
-            run.wait(timeout.as_deref().map_or(Ok(Duration::MAX), IntoDuration::into_duration)?)
+        WorkflowVerb::Ask { run, name, value, idempotency_key, timeout } => {
+            let timeout = read_timeout(timeout)?;
+            run.ask(&json!({ name: read_json(&value)? }), idempotency_key.as_deref(), timeout)
         }
+        WorkflowVerb::Wait { run, timeout } => run.wait(read_timeout(timeout)?),
         WorkflowVerb::Show(run) => run.show(),
         WorkflowVerb::List { of, status } => of.list(status),
         WorkflowVerb::Cancel { run, now } => {
             run.send(if now { "cancel_now" } else { "cancel" }, &json!({}), None)
         }
-        WorkflowVerb::Retry(runs) => runs.send("retry"),
+        WorkflowVerb::Retry { runs: ForcedSelection { runs, force }, failed } => {
+            runs.send("retry", if failed { "retry-failed" } else { "retry" }, force)
+        }
+        WorkflowVerb::Pause(runs) => runs.send("pause", "pause", false),
+        WorkflowVerb::Resume(runs) => runs.send("resume", "resume", false),
         WorkflowVerb::Skip { run, position, result } => {
             let arguments = json!({ "position": position, "result": read_json(&result)? });
             run.send("skip", &arguments, None)
         }
         WorkflowVerb::Abandon(run) => run.send("abandon", &json!({}), None),
-        WorkflowVerb::Release(runs) => runs.send("release"),
+        WorkflowVerb::Release(ForcedSelection { runs, force }) => {
+            runs.send("release", "release", force)
+        }
     }
+}
+
+fn read_timeout(text: Option<String>) -> Result<Duration> {
+    text.as_deref().map_or(Ok(Duration::MAX), IntoDuration::into_duration)
 }
 
 fn read_json(argument: &str) -> Result<Value> {
@@ -183,11 +227,39 @@ fn read_json(argument: &str) -> Result<Value> {
 }
 
 impl Run {
-    fn send(&self, command: &str, arguments: &Value, key: Option<&str>) -> Result<ExitCode> {
-        let target = &self.of.target;
+    fn post(&self, command: &str, arguments: &Value, key: Option<&str>) -> Result<(u16, Value)> {
         self.of.check_is_workflow()?;
         let path = self.of.path(&["keys", &self.key, "commands", command]);
-        let (status, body) = http::post_json(&target.address()?, &path, arguments, key)?;
+        http::post_json(&self.of.target.address()?, &path, arguments, key)
+    }
+
+    fn ask(&self, question: &Value, key: Option<&str>, timeout: Duration) -> Result<ExitCode> {
+        let output = self.of.target.output;
+        let (status, body) = self.post("ask", question, key)?;
+        if status != 200 {
+            return Ok(print_error(&body, output));
+        }
+        let Receipt::Asked(number) = typed::<Result<Receipt, Refusal>>(&body["reply"])?? else {
+            return Err(unknown_run());
+        };
+        let answered = self.await_route(&["answers", &number.to_string()], timeout);
+        match answered.map_err(|error| error.having(Outcome::Unknown))? {
+            (200, body) if matches!(output, Output::Json) => say(&body),
+            (200, body) => say(&body["answer"]),
+            (202, _) => {
+                warn(format_args!(
+                    "the run has the question as number {number}, and has not answered yet"
+                ));
+                return Ok(ExitCode::from(3));
+            }
+            (_, body) => return Ok(print_error(&body, output)),
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn send(&self, command: &str, arguments: &Value, key: Option<&str>) -> Result<ExitCode> {
+        let target = &self.of.target;
+        let (status, body) = self.post(command, arguments, key)?;
         if status != 200 {
             return Ok(print_error(&body, target.output));
         }
@@ -207,7 +279,7 @@ impl Run {
             Receipt::Accepted if command == "skip" => {
                 warn("the run checks the type of the result when it goes on; see `workflow show`");
             }
-            Receipt::Accepted | Receipt::Unchanged | Receipt::Ended => {}
+            Receipt::Accepted | Receipt::Unchanged | Receipt::Ended | Receipt::Asked(_) => {}
         }
         if matches!(target.output, Output::Table) {
             say(plain_text(&json!(receipt)));
@@ -217,7 +289,7 @@ impl Run {
 
     fn wait(&self, timeout: Duration) -> Result<ExitCode> {
         let target = &self.of.target;
-        let (status, body) = match self.await_end(timeout) {
+        let (status, body) = match self.await_route(&["result"], timeout) {
             Ok(answer) => answer,
             // The run may be healthy, so a script must not take this for its failure.
             Err(error) if may_pass(error.code()) => return Err(error.having(Outcome::Unknown)),
@@ -240,10 +312,10 @@ impl Run {
         })
     }
 
-    /// Asks for the end of the run until the timeout. Once the node has answered, it may restart.
-    fn await_end(&self, timeout: Duration) -> Result<(u16, Value)> {
+    /// Asks a waiting route of the run until the timeout. Once the node has answered, it may restart.
+    fn await_route(&self, route: &[&str], timeout: Duration) -> Result<(u16, Value)> {
         let address = self.of.target.address()?;
-        let path = self.of.path(&["keys", &self.key, "result"]);
+        let path = self.of.path(&[&["keys", &self.key], route].concat());
         let began = Instant::now();
         let mut wait = Duration::ZERO;
         let mut has_warned = false;
@@ -293,7 +365,7 @@ fn fail_if_unavailable((status, body): (u16, Value)) -> Result<(u16, Value)> {
         return Ok((status, body));
     }
     let Problem { code, detail, .. }: Problem = typed(&body).unwrap_or_default();
-    Err(Error::new(Code::Deadline, format!("the run's end is unknown: {status} {code} {detail}")))
+    Err(Error::new(Code::Deadline, format!("the run cannot be read: {status} {code} {detail}")))
 }
 
 /// Returns whether an error of a request for a run's end may be gone at the next one.
@@ -302,18 +374,20 @@ fn may_pass(code: Code) -> bool {
 }
 
 impl Selection {
-    fn send(self, command: &str) -> Result<ExitCode> {
-        let Self { of, key, force, .. } = self;
+    /// Sends a command to one run, or else uses the route for all runs.
+    fn send(self, command: &str, route: &str, force: bool) -> Result<ExitCode> {
+        let Self { of, key, .. } = self;
         if let Some(key) = key {
-            return Run { of, key }.send(command, &json!({ "force": force }), None);
+            let arguments = if force { json!({ "force": true }) } else { json!({}) };
+            return Run { of, key }.send(command, &arguments, None);
         }
-        let path = of.path(&["runs", command]);
+        let path = of.path(&["runs", route]);
         let mut after = None;
         let mut accepted = 0;
         let mut refusals = Vec::new();
         loop {
             let parameters =
-                http::parameters(&[("after", after), ("force", Some(force.to_string()))]);
+                http::parameters(&[("after", after), ("force", force.then(|| force.to_string()))]);
             let (status, body) = http::post(&of.target.address()?, &path, &parameters)?;
             if status != 200 {
                 warn(format_args!("accepted by at least {accepted} runs; repeat the subcommand"));
@@ -351,12 +425,10 @@ impl Workflow {
 
     fn list(&self, status: Option<String>) -> Result<ExitCode> {
         self.check_is_workflow()?;
-        let path = self.path(&["indexes", "status", "scan", "summary"]);
-        // The index has the unfinished runs before the completed ones.
-        let condition = match status {
-            Some(status) => ("equal", Some(status)),
-            None => ("end", Some("completed".to_owned())),
-        };
+        // The index of versions has exactly the unfinished runs.
+        let index = if status.is_some() { "status" } else { "version" };
+        let path = self.path(&["indexes", index, "scan", "summary"]);
+        let condition = ("equal", status);
         let mut after = None;
         loop {
             let parameters = http::parameters(&[condition.clone(), ("after", after)]);
@@ -410,6 +482,15 @@ fn print_run(run: &Description) {
     }
     if let Some(error) = error {
         say(format_args!("error:    {}", shown(error)));
+    }
+    if !run.progress.is_null() {
+        say(format_args!("progress: {}", brief(&run.progress)));
+    }
+    if let Some(parent) = &run.parent {
+        say(format_args!("parent:   {} {}", parent.workflow, shown(&parent.key)));
+    }
+    for child in &run.open_children {
+        say(format_args!("child:    {} {}", child.workflow, shown(&child.key)));
     }
     for signal in &run.unread_signals {
         say(format_args!("unread:   {} {}", shown(&signal.name), brief(&signal.value)));

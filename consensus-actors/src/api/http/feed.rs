@@ -23,9 +23,12 @@ use crate::{
         duration::IntoDuration,
         error::{Code, Error, Result},
     },
-    group::{calls::encoding::decode, hosted::Group},
+    group::{
+        calls::{encoding::decode, hangup::Hangup},
+        hosted::Group,
+    },
     net::access::Intent,
-    node::access::authorization::authorize,
+    node::{Shared, access::authorization::authorize},
     replicated::changes::{ChangePage, plan::ChangesPlan},
 };
 
@@ -68,7 +71,8 @@ pub(super) async fn page(request: Request) -> Result<HttpResponse> {
         authorize(node, request.caller(), &group, &Intent::export(listing.reach.clone()))?;
     }
     let query = authorized_query(&request, &group, listing, name, arguments)?;
-    let page = plan.run(query.unwrap_or_else(|| EffectQuery::Export.to_request())).await?;
+    let reading = plan.run(query.unwrap_or_else(|| EffectQuery::Export.to_request()));
+    let page = end_of_wait(node).scope(reading).await?;
     let body = if name.is_empty() {
         // The forms of a table's states count in the versions of its keyspace.
         let kind = node.catalog.group(&group.name)?.kind;
@@ -85,6 +89,16 @@ pub(super) async fn page(request: Request) -> Result<HttpResponse> {
         show(page, &group, &|_, answer| to_json(answer))?
     };
     Ok(HttpResponse::Ok().content_type(ContentType::json()).body(body))
+}
+
+/// A consumer waits no longer once it has hung up, or once the node shuts down.
+fn end_of_wait(node: &Arc<Shared>) -> Hangup {
+    let of_connection = Hangup::current();
+    let node = Arc::clone(node);
+    Hangup::new(move || {
+        of_connection.as_ref().is_some_and(Hangup::has_happened)
+            || node.request_gate.enter().is_none()
+    })
 }
 
 /// Returns the other parameters, which are the arguments of the query.

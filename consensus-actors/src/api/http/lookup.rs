@@ -116,7 +116,10 @@ pub(super) fn apply_condition(
     text: &str,
 ) -> Result {
     let value = index.parse(name, text).map_err(|reason| {
-        invalid(format!("{reason}; the values of this index are `{}`", index.value_type))
+        invalid(format!(
+            "{reason}; the values of {:?} are `{}`",
+            index.definition.name, index.value_type
+        ))
     })?;
     match name {
         "start" => keep_encoded(wanted, &Included(value.encoded), &Unbounded),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use actix_web::HttpResponse;
+use actix_web::{HttpRequest, HttpResponse};
 use serde::Deserialize;
 
 use super::{Request, deadline, header, ok, routes::RouteInfo};
@@ -129,7 +129,12 @@ pub(super) async fn sinks_of(
 /// Refuses the header on a route that would ignore it, and so answer with newer data.
 #[inline]
 pub(super) fn check_header(route: &RouteInfo, request: &Request) -> Result {
-    if !request.http.headers().contains_key(HEADER) || READING_ROUTES.contains(&route.name) {
+    if READING_ROUTES.contains(&route.name) { Ok(()) } else { refuse_header(&request.http) }
+}
+
+#[inline]
+pub(super) fn refuse_header(request: &HttpRequest) -> Result {
+    if !request.headers().contains_key(HEADER) {
         return Ok(());
     }
     let message = format!("a moment has only the reads of families; leave out {HEADER}");

@@ -11,7 +11,7 @@ use super::{
     effects::{DROP_LETTER, DROP_MESSAGE, RETRY_LETTER},
 };
 #[cfg(feature = "workflows")]
-use crate::workflow::runs::BulkOrder::{ReleaseHeld, RetryStuck};
+use crate::workflow::runs::BulkOrder::{Pause, ReleaseHeld, Resume, RetryFailed, RetryStuck};
 use crate::{
     base::error::Result,
     net::access::Role::{self, Operate, Read, Write},
@@ -319,6 +319,18 @@ routes! {
     /// Retries up to 1,000 stuck runs of a workflow. Pass the answer's `next` as `after` for more.
     retry_runs("after", "force"): POST "/v1/groups/{group}/runs/retry", Some(Operate), Calls
         => runs::order(RetryStuck), with "workflows";
+    /// Retries up to 1,000 failed runs of a workflow. Pass the answer's `next` as `after` for more.
+    retry_failed_runs("after", "force"): POST "/v1/groups/{group}/runs/retry-failed", Some(Operate), Calls
+        => runs::order(RetryFailed), with "workflows";
+    /// Pauses up to 1,000 runs of a workflow. Pass the answer's `next` as `after` for more.
+    pause_runs("after"): POST "/v1/groups/{group}/runs/pause", Some(Operate), Calls
+        => runs::order(Pause), with "workflows";
+    /// Resumes up to 1,000 paused runs of a workflow. Pass the answer's `next` as `after` for more.
+    resume_runs("after"): POST "/v1/groups/{group}/runs/resume", Some(Operate), Calls
+        => runs::order(Resume), with "workflows";
+    /// Waits for a run's answer to a question. Answers 202 if it has not come in time.
+    wait_for_answer("wait"): GET "/v1/groups/{group}/keys/{key}/answers/{question}", Some(Read), Calls
+        => runs::answer, with "workflows";
 }
 
 impl RouteInfo {

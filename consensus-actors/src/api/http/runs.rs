@@ -19,7 +19,7 @@ use crate::{
     net::access::{Intent, Reach},
     node::{Shared, access::authorization::authorize},
     workflow::{
-        Ending, OUTPUT, Status,
+        ANSWER, Ending, OUTPUT, Status,
         runs::{BulkOrder, Runs},
     },
 };
@@ -34,8 +34,8 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Signals that have waited so long for the start of their run are reported.
 const LATE_START_MS: u64 = 3_600_000;
 
-/// Answers with the end of a run, or with 202 if it has not ended in time.
-pub(super) async fn result(request: Request) -> Result<HttpResponse> {
+/// Returns for how long a request wants to wait.
+fn read_wait(request: &Request) -> Result<Duration> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Parameters {
@@ -47,6 +47,34 @@ pub(super) async fn result(request: Request) -> Result<HttpResponse> {
         let message = format!("a request waits at most {WAIT_MAX:?}; repeat it to wait for longer");
         return Err(Error::new(Code::InvalidArgument, message));
     }
+    Ok(wait)
+}
+
+/// Responds with the answer to a question, or with 202 if the run has not given it in time.
+pub(super) async fn answer(request: Request) -> Result<HttpResponse> {
+    let wait = read_wait(&request)?;
+    let [family, key, question] = &request.path;
+    let question = question.parse().map_err(|_| {
+        let message =
+            format!("{question:?} is no question; give the number with which `ask` has replied");
+        Error::new(Code::InvalidArgument, message)
+    })?;
+    let runs = Runs::named(&request.node, family)?;
+    let group = calls::group(&request, Some(key), "encoded_answer", false)?;
+    let answer = match timeout(wait, runs.wait_for_answer(key, question)).await {
+        Ok(answer) => Some(answer?),
+        Err(_) => runs.answer(key, question).await?,
+    };
+    let Some(answer) = answer else { return Ok(HttpResponse::Accepted().json(json!({}))) };
+    let value = (group.kind.reply_to_json)(&format!("{ANSWER}{}", answer.name))(&answer.value)?;
+    Ok(HttpResponse::Ok()
+        .content_type(ContentType::json())
+        .body(format!(r#"{{"answer":{value}}}"#)))
+}
+
+/// Answers with the end of a run, or with 202 if it has not ended in time.
+pub(super) async fn result(request: Request) -> Result<HttpResponse> {
+    let wait = read_wait(&request)?;
     let [family, key, _] = &request.path;
     let runs = Runs::named(&request.node, family)?;
     let group = calls::group(&request, Some(key), "encoded_ending", false)?;
@@ -88,11 +116,7 @@ pub(super) async fn order(request: Request, order: BulkOrder) -> Result<HttpResp
     let Parameters { after, force } = read_parameters(&request.http, "?after=CURSOR&force=true")?;
     let Request { node, path: [family, ..], .. } = &request;
     let runs = Runs::named(node, family)?;
-    let operation = match order {
-        BulkOrder::ReleaseHeld => "release",
-        BulkOrder::RetryStuck => "retry",
-    };
-    let intent = Intent::command(operation, Reach::All);
+    let intent = Intent::command(order.operation(), Reach::All);
     authorize(node, request.caller(), &*node.catalog.group_or_family(family)?, &intent)?;
     let page = runs.order_page(order, force, after).await?;
     let (keys, replies) = page.items.into_iter().map(|(key, reply)| (key, json!(reply))).unzip();

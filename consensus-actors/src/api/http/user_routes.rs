@@ -37,6 +37,7 @@ use super::{
     BODY_BYTES_MAX, auth,
     connections::AllConnections,
     dispatch::{Exchange, Needs, dispatch, dispatch_public, wrong_method},
+    moments,
     origin::Hosts,
     problem::ProgramRoute,
     routes::{RESERVED, ROUTES, is_reserved},
@@ -348,17 +349,18 @@ async fn check_and_call(
     let needs =
         Needs { role: guard.role, delays_shutdown: true, reads_body: true, logs_body: false };
     let is_head = http.extensions().contains::<SentAsHead>();
-    let Handled { request, mut response } =
-        match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
-            Ok(body) => {
-                call_admitted(&guard, next, ServiceRequest::from_parts(http, body.into())).await
-            }
-            // A foreign page must run none of the program's code with the trust of its browser.
-            Err(error) if guard.has_middleware && error.code() != Code::ForeignOrigin => {
-                call_refused(error, next, ServiceRequest::from_request(http)).await
-            }
-            Err(error) => Handled { request: Some(http), response: error.error_response() },
-        };
+    let admitted = exchange.begin(node_of(&http)?, &http, &mut payload, needs).await;
+    let admitted = admitted.and_then(|body| moments::refuse_header(&http).map(|()| body));
+    let Handled { request, mut response } = match admitted {
+        Ok(body) => {
+            call_admitted(&guard, next, ServiceRequest::from_parts(http, body.into())).await
+        }
+        // A foreign page must run none of the program's code with the trust of its browser.
+        Err(error) if guard.has_middleware && error.code() != Code::ForeignOrigin => {
+            call_refused(error, next, ServiceRequest::from_request(http)).await
+        }
+        Err(error) => Handled { request: Some(http), response: error.error_response() },
+    };
     // A stream may never end, and the connection would wait for that although it sends nothing.
     if is_head && response.body().size() == BodySize::Stream {
         response = response.set_body(BoxBody::new(body::None::new()));

@@ -11,6 +11,7 @@ use consensus_core::{
     internal::Tail,
     pbft::KeyHistory,
     replica::ClockReading,
+    server::Limits,
     server::{NodeView, ProtocolInput},
     transaction::Action,
 };
@@ -196,12 +197,12 @@ impl NodeView for ReplicaContext {
         Some(self.groups.upgrade()?.router(root)?.routes())
     }
 
-    fn sink_concurrency(&self, name: &str) -> Option<usize> {
+    fn sink_limits(&self, name: &str) -> Option<Limits> {
         let groups = self.groups.upgrade()?;
         if self.kind.is_workflow() {
-            return Some(groups.find_workflow(root_id(&self.name))?.concurrency(name));
+            return Some(groups.find_workflow(root_id(&self.name))?.limits(name));
         }
-        Some(groups.find_sink(name)?.concurrency)
+        Some(Limits::at_once(groups.find_sink(name)?.concurrency))
     }
 
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId> {

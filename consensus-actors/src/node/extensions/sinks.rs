@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The highest concurrency of a sink. Its replies pass all gates, so this is their only bound.
-pub(crate) const CONCURRENCY_MAX: usize = 1_024;
+const CONCURRENCY_MAX: usize = consensus_core::server::Limits::AT_ONCE_MAX;
 
 /// A message to a sink.
 #[derive(Clone, Debug)]

@@ -26,7 +26,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime::{join_all, spawn_on},
     },
-    group::calls::{pending_call::CallSink, router::Part},
+    group::calls::{hangup::Hangup, pending_call::CallSink, router::Part},
     replicated::scan::{
         GROUPS_AT_ONCE, PAGE_BYTES, blame_release, check_limit, into_users_key, query_of,
         run_admitted,
@@ -36,6 +36,11 @@ use crate::{
 /// A consumer that waits asks again after the first pause, which doubles up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(40);
+
+/// It also pauses so many times as long as its last look took, so that many consumers leave a busy node
+/// time for its writers.
+const PAUSE_PER_LOOK: u32 = 4;
+const REST_MAX: Duration = Duration::from_secs(1);
 
 /// For so long a page waits for a group that has just begun its feed.
 const READY_WITHIN: Duration = Duration::from_secs(5);
@@ -109,7 +114,9 @@ impl ChangesPlan {
         }
         let began = Instant::now();
         let mut pause = FIRST_PAUSE;
+        let hangup = Hangup::current();
         loop {
+            let looked_at = Instant::now();
             let first_root = Arc::clone(&self.roots[0]);
             let fill = |deadline| Filling::new(self, query, cursor).fill(deadline);
             let page = run_admitted(first_root, ALL_REGIONS, self.deadline, fill).await?;
@@ -118,10 +125,13 @@ impl ChangesPlan {
             let patience =
                 bounded(if is_unready { self.wait.max(READY_WITHIN) } else { self.wait });
             // A moment does not change, so there is nothing to wait for.
-            let runtime = self.roots[0].runtime().filter(|_| began.elapsed() < patience);
+            let time_left = patience.saturating_sub(began.elapsed());
+            let has_left = hangup.as_ref().is_some_and(Hangup::has_happened);
+            let runtime = self.roots[0].runtime().filter(|_| !time_left.is_zero() && !has_left);
+            let rest = pause.max(PAUSE_PER_LOOK * looked_at.elapsed()).min(time_left).min(REST_MAX);
             match runtime {
                 _ if !page.entries.is_empty() => return Ok(page.finish(&feed)),
-                Some(runtime) => drop(spawn_on(runtime, async move { sleep(pause).await }).await),
+                Some(runtime) => drop(spawn_on(runtime, async move { sleep(rest).await }).await),
                 None if is_unready => return Err(unready()),
                 None => return Ok(page.finish(&feed)),
             }
@@ -223,7 +233,11 @@ impl<'a> Filling<'a> {
     fn add_page(&mut self, unread: Unread, page: FeedPage) -> Result {
         let RootPlaces { origin, places } = &mut self.cursor.roots[unread.root];
         if *origin.get_or_insert(page.origin) != page.origin {
-            return Err(foreign_cursor());
+            return Err(cursor_of_other_cluster());
+        }
+        if page.is_ahead {
+            let message = "the cursor is later than the moment; open a new moment";
+            return Err(Error::new(Code::InvalidArgument, message));
         }
         places.set(&unread.part.span, Some(page.place));
         self.bytes +=
@@ -251,6 +265,12 @@ fn unready() -> Error {
     let message = "the feed is not ready: it begins once all nodes run this version, and first lists \
                    the existing states; call again later";
     Error::new(Code::NotYet, message)
+}
+
+fn cursor_of_other_cluster() -> Error {
+    let message = "the cursor is from another cluster; check the address, and if the cluster was founded \
+                   anew, empty your copy and begin without a cursor";
+    Error::new(Code::ForeignToken, message)
 }
 
 fn lost() -> Error {

@@ -17,6 +17,8 @@ use crate::state::items::{DEEP_HOPS, Totals};
 pub(crate) struct Outbox {
     all: ItemList,
     pub(crate) offspring: Totals,
+    /// How many of them are for sinks. In a workflow, these are the tickets of its operations.
+    pub(crate) for_sinks: usize,
 }
 
 /// Returns the hops of the messages among `effects`, which a message with `cause_hops` has caused.
@@ -36,6 +38,7 @@ impl Outbox {
         if message.is_offspring() {
             self.offspring.add(&message);
         }
+        self.for_sinks += usize::from(message.kind() == Kind::SinkMessage);
         self.all.push(message);
     }
 
@@ -44,6 +47,7 @@ impl Outbox {
         if message.is_offspring() {
             self.offspring.subtract(&message);
         }
+        self.for_sinks -= usize::from(message.kind() == Kind::SinkMessage);
         Some(message)
     }
 }
@@ -62,6 +66,7 @@ impl From<ItemList> for Outbox {
         for message in all.iter().filter(|message| message.is_offspring()) {
             offspring.add(message);
         }
-        Self { all, offspring }
+        let for_sinks = all.iter().filter(|message| message.kind() == Kind::SinkMessage).count();
+        Self { all, offspring, for_sinks }
     }
 }

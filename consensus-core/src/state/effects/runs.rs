@@ -5,7 +5,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{Item, Kind, context::encode};
 use crate::{
     base::msgpack::write_reply,
-    state::{items::Trigger, request::with_key, state_machine::Cx},
+    state::{
+        items::Trigger,
+        request::with_key,
+        state_machine::{Cx, operation_name},
+    },
 };
 
 /// Returns what has brought the present command, if a restored cluster can meet that again.
@@ -21,6 +25,25 @@ pub fn has_former_run_rules<S>(cx: &Cx<S>) -> bool {
 /// Sends a ticket to the sink of a workflow's operation, whose name is not a constant.
 pub fn send_ticket<S>(cx: &mut Cx<S>, sink: &str, ticket: u64) {
     cx.collected.add(Kind::SinkMessage, cx.time(), sink, &encode(&ticket), None);
+}
+
+/// Sends a command to a run in a family whose name is not a constant.
+pub fn send_to_run<S, C: Serialize + DeserializeOwned>(
+    cx: &mut Cx<S>,
+    family: &str,
+    key: &str,
+    command: &C,
+) {
+    cx.collected.add(Kind::Message, cx.time(), family, &with_key(key, &encode(command)), None);
+}
+
+/// Refuses the commands of runs that release 0.1.4 cannot read.
+pub(crate) fn check_known_to_former_runs(command: &[u8]) -> Result<(), String> {
+    const LATER: [&str; 6] = ["ask", "pause", "resume", "start_child", "tell_child", "child_ended"];
+    match operation_name(command).filter(|name| LATER.contains(name)) {
+        Some(name) => Err(format!("{name:?} needs release 0.2 on all members of the group")),
+        None => Ok(()),
+    }
 }
 
 /// Turns the error that the present command returns into

@@ -73,6 +73,8 @@ pub struct FeedPage {
     pub place: FeedPlace,
     /// Whether the group has later changes.
     pub has_more: bool,
+    /// Whether the consumer has changes that this replica lacks, as the pin of an earlier moment does.
+    pub is_ahead: bool,
 }
 
 /// A change with its encoded value.
@@ -237,10 +239,10 @@ impl Logs {
             }
             passed = revision;
         }
-        // The counter of a moment may be below the consumer's place.
-        let after = if has_more { passed } else { source.counter.max(after) };
+        let is_ahead = after > source.counter;
+        let after = if has_more { passed } else { source.counter };
         let place = FeedPlace { after, known: known.max(after) };
-        FeedAnswer::Page(FeedPage { origin: source.origin, entries, place, has_more })
+        FeedAnswer::Page(FeedPage { origin: source.origin, entries, place, has_more, is_ahead })
     }
 
     /// Merges the changes after one revision with the retired rows after another.

@@ -7,7 +7,7 @@ use crate::state::effects::{BRAKED_REFUSAL, Item, KeyHash, Reach};
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the group looks at the hops of the messages that it receives. A workflow
-    /// does not: it limits its starts itself, and its runs send only their steps.
+    /// does not: it limits its starts itself, and the depth of its children.
     pub(super) fn counts_hops(&self) -> bool {
         self.versions.counts_hops() && !self.state_type.effects.is_workflow()
     }

@@ -56,7 +56,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub fn has_backlog_of_runs(&self) -> bool {
         let Some(limit) = self.state_type.effects.workflow_backlog else { return false };
-        self.tables.effects.outbox.len() >= limit
+        self.ticket_count() >= limit
+    }
+
+    /// Returns how many operations of a workflow are queued or running. The starts of children do not
+    /// count: a family that starts its own would otherwise refuse the messages that fill its outbox.
+    #[inline]
+    pub(crate) fn ticket_count(&self) -> usize {
+        self.tables.effects.outbox.for_sinks
     }
 
     pub(crate) fn set_outbox_shrunk(&mut self, is_shrunk: bool) {

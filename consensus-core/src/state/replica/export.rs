@@ -43,7 +43,8 @@ pub struct SavedHead {
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the encoded [`ExportedState`] of a key that has a state, or of the only state.
     pub(super) fn export_state(&self, key: Option<&str>) -> Bytes {
-        let mut buffer = LimitedBuffer { bytes: Vec::new(), bytes_max: REPLY_BYTES_MAX };
+        let mut buffer =
+            LimitedBuffer { is_exceeded: false, bytes: Vec::new(), bytes_max: REPLY_BYTES_MAX };
         let write = AssertUnwindSafe(|| match key {
             Some(key) => {
                 let family = self.machine.copy(Some(&Parts::of_state(key)));
@@ -58,6 +59,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 let state = Bytes::copy_from_slice(buffer.bytes.get(start..).unwrap_or_default());
                 ExportedState::Encoded { form: self.program.form(), state }
             }
+            Ok(Err(_)) if buffer.is_exceeded => ExportedState::Failed(buffer.excess().to_string()),
             Ok(Err(error)) => ExportedState::Failed(error.to_string()),
             Err(_) => ExportedState::Failed("encoding it panics".to_owned()),
         };
@@ -80,14 +82,24 @@ impl<S: AnyState + ?Sized> Replica<S> {
 pub(super) struct LimitedBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) bytes_max: usize,
+    /// An encoder may replace the error of a write by one of its own.
+    pub(super) is_exceeded: bool,
+}
+
+impl LimitedBuffer {
+    fn excess(&self) -> io::Error {
+        io::Error::other(format!(
+            "it has over {} bytes, so export it from a backup",
+            self.bytes_max
+        ))
+    }
 }
 
 impl Write for LimitedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() + bytes.len() > self.bytes_max {
-            let reason =
-                format!("it has over {} bytes, so export it from a backup", self.bytes_max);
-            return Err(io::Error::other(reason));
+            self.is_exceeded = true;
+            return Err(self.excess());
         }
         self.bytes.write(bytes)
     }

@@ -14,7 +14,7 @@ use crate::{
         msgpack::{COMMAND_DEPTH_MAX, is_deeper},
     },
     state::{
-        effects::EffectCommand,
+        effects::{EffectCommand, runs::check_known_to_former_runs},
         request::{MARK, STATE_KEY_BYTES_MAX, split_key, with_key},
         spans::Action,
         state_machine::operation_name,
@@ -186,6 +186,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// # Errors
     /// The version that the command needs, as text.
     pub(crate) fn check_version(&self, command: &[u8]) -> Result<(), String> {
+        if self.versions.has_former_run_rules() && self.state_type.effects.is_workflow() {
+            check_known_to_former_runs(command)?;
+        }
         if self.versions.program >= self.program.version() {
             return Ok(());
         }

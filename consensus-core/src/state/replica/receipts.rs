@@ -99,7 +99,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         trusted: &[String],
         bytes_max: usize,
     ) -> Option<()> {
-        let mut encoded = LimitedBuffer { bytes: Vec::new(), bytes_max };
+        let mut encoded = LimitedBuffer { is_exceeded: false, bytes: Vec::new(), bytes_max };
         if !self.state_type.is_family {
             self.machine.write_to(&mut encoded, Nils::Ignored).ok()?;
         } else if self.machine.contains(key) {

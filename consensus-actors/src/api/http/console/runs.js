@@ -32,6 +32,7 @@ const TONES = {
   waiting: "",
   stuck: "bad",
   held: "warn",
+  paused: "warn",
   completed: "good",
   failed: "bad",
   cancelled: "",
@@ -53,11 +54,11 @@ function runList(actor, place) {
     const after = place.parameters.get("after");
     /** @type {Record<string, string>} */
     const query = { limit: String(PAGE_RUNS), key_prefix: place.parameters.get("prefix") ?? "" };
-    // The index has the unfinished runs before the completed ones.
-    if (status === null) query.end = "completed";
-    else query.equal = status;
+    // The index of versions has exactly the unfinished runs.
+    const index = status === null ? "version" : "status";
+    if (status !== null) query.equal = status;
     if (after !== null) query.after = after;
-    const path = ["v1", "groups", actor.name, "indexes", "status", "scan", "summary"];
+    const path = ["v1", "groups", actor.name, "indexes", index, "scan", "summary"];
     return request(path, inUrlOrForm(query));
   };
   /** @param {{keys: string[], replies: RunSummary[], next: string | null}} page */

@@ -114,10 +114,10 @@ impl Document {
         }
     }
 
-    fn add(&mut self, method: &str, path: &str, mut id: String, mut operation: Value) {
-        while !self.ids.insert(id.clone()) {
-            id.push('2');
-        }
+    fn add(&mut self, method: &str, path: &str, name: String, mut operation: Value) {
+        let numbered = (2..).map(|number| format!("{name}{number}"));
+        let id =
+            std::iter::once(name.clone()).chain(numbered).find(|id| self.ids.insert(id.clone()));
         operation["operationId"] = id.into();
         operation["responses"]["default"] = json!({
             "description": "An error. `outcome` says whether a command was applied.",
@@ -193,26 +193,31 @@ impl Document {
         self.add_events(name, is_family, group);
         #[cfg(feature = "workflows")]
         if group.kind.is_workflow() {
-            self.add_result_of_run(name);
+            self.add_waits_of_run(name);
         }
     }
 
     #[cfg(feature = "workflows")]
-    fn add_result_of_run(&mut self, family: &str) {
-        let schema =
-            self.replies.operations.remove(&(false, crate::workflow::tools::RESULT_SCHEMA));
-        let answer = content(JSON, schema.unwrap_or_default());
-        let described = json!({
-            "description": "Waits for the end of the run.",
-            "tags": [family],
-            "parameters": [parameter("wait", "query")],
-            "responses": {
-                "200": { "description": "The run has ended.", "content": answer },
-                "202": { "description": "The run has not ended in time.", "content": answer },
-            },
-        });
-        let path = format!("/v1/groups/{family}/keys/{{key}}/result");
-        self.add("GET", &path, format!("{family}_result"), described);
+    fn add_waits_of_run(&mut self, family: &str) {
+        use crate::workflow::tools::{ANSWER_SCHEMA, RESULT_SCHEMA};
+        for (name, path, awaited) in [
+            (RESULT_SCHEMA, "result", "the end of the run"),
+            (ANSWER_SCHEMA, "answers/{question}", "the answer to a question"),
+        ] {
+            let schema = self.replies.operations.remove(&(false, name));
+            let answer = content(JSON, schema.unwrap_or_default());
+            let described = json!({
+                "description": format!("Waits for {awaited}."),
+                "tags": [family],
+                "parameters": [parameter("wait", "query")],
+                "responses": {
+                    "200": { "description": "It has come.", "content": answer },
+                    "202": { "description": "It has not come in time.", "content": answer },
+                },
+            });
+            let path = format!("/v1/groups/{family}/keys/{{key}}/{path}");
+            self.add("GET", &path, format!("{family}_{name}"), described);
+        }
     }
 
     /// Adds the routes that list and count keys by an index. Returns how they choose their keys.

@@ -195,7 +195,8 @@ pub(super) fn resume_here(node: &Shared, id: u64, families: &[String]) {
 
 pub(super) fn too_busy() -> Error {
     let message = "the families have not come to rest before the deadline, in the share of time \
-                   for which moments may pause them; call again later, or allow more time";
+                   for which moments may pause them; call again later, allow more time, or check with \
+                   `status` that their groups have leaders";
     Error::new(Code::Busy, message)
 }
 

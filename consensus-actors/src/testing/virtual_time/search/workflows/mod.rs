@@ -1,9 +1,10 @@
-//! Callers that start, signal, retry and cancel the runs of a workflow.
+//! Callers that start, signal, ask, pause, retry and cancel the runs of a workflow.
 //!
 //! The steps check their own attempts (`program.rs`). In the end, what each run believes to have
 //! done is compared with what has happened. `rules.rs` and `promises.rs` have a fixed sequence for
 //! each safety rule.
 
+mod children;
 pub(super) mod program;
 mod promises;
 mod rules;
@@ -12,7 +13,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use tokio::{task::JoinHandle, time::sleep};
 
-use self::program::{Diary, Move, NUDGE, SCRIPTS, Script, Theatre};
+use self::program::{COUNT, Diary, Move, NUDGE, SCRIPTS, Script, Theatre};
 use super::{
     new_cluster,
     operator::Operator,
@@ -33,7 +34,7 @@ const TENANTS: u64 = 2;
 
 const CALLS_PER_RUN: u64 = 6;
 
-const MOVES: [Move; 10] = [
+const MOVES: [Move; 13] = [
     Move::Step,
     Move::Step,
     Move::ConcurrentSteps,
@@ -42,6 +43,9 @@ const MOVES: [Move; 10] = [
     Move::Saga,
     Move::Sleep,
     Move::Receive { limit_ms: 1_500 },
+    Move::Children,
+    Move::Select,
+    Move::Select,
     Move::Restart,
     Move::QuietRounds,
 ];
@@ -54,6 +58,8 @@ pub(super) struct Order {
     is_started: bool,
     /// The signals that were accepted or kept.
     signals: Vec<u64>,
+    /// The answers that callers have got.
+    answers: Vec<(u64, u64)>,
 }
 
 pub(super) type RunOrders = BTreeMap<String, Order>;
@@ -75,8 +81,15 @@ pub(super) async fn check(service: &Service) {
     for (key, order) in &orders {
         ask(service, async |theatre| start_run(&theatre, key, &order.moves).await).await;
     }
+    ask(service, async |theatre| theatre.scripts.resume_all().await).await;
     for (key, order) in &orders {
-        check_run(service, key, &order.signals).await;
+        let diary = check_run(service, key, &order.signals).await;
+        for answer in &order.answers {
+            assert!(diary.answers.contains(answer), "{key} has not given the answer {answer:?}");
+        }
+        let is_once = diary.answers.is_sorted_by(|earlier, later| earlier.0 != later.0);
+        assert!(is_once, "{key} has got a question twice");
+        children::check_tree(service, key, &diary).await;
     }
 }
 
@@ -93,6 +106,7 @@ pub(super) async fn take_over(service: &Rc<Service>, random: &mut Random) {
     }
     ask(service, retry_restored_sagas).await;
     ask(service, async |theatre| theatre.scripts.release_all().await).await;
+    ask(service, async |theatre| theatre.scripts.resume_all().await).await;
     // The callers repeat their starts, since the restore has lost some.
     for (key, order) in &orders {
         ask(service, async |theatre| start_run(&theatre, key, &order.moves).await).await;
@@ -158,7 +172,7 @@ async fn call(service: &Rc<Service>, host: &Host, key: &str, number: u64, random
     };
     let theatre = host.handles.theatre.clone().expect("the plan has workflows");
     let run = theatre.scripts.at(key);
-    let choice = if order.is_started || random.chance(200) { random.between(1, 12) } else { 0 };
+    let choice = if order.is_started || random.chance(200) { random.between(1, 16) } else { 0 };
     match choice {
         0 => {
             update(&|order| order.is_start_sent = true);
@@ -172,6 +186,19 @@ async fn call(service: &Rc<Service>, host: &Host, key: &str, number: u64, random
         2..=4 => drop(host.process.run(run.retry().into_future()).await),
         5 if service.plan.sharding == Sharding::Range => {
             drop(split(service, key.to_owned(), random).await)
+        }
+        6 => {
+            host.process.run(run.pause().into_future()).await;
+            sleep(Duration::from_millis(random.between(20, 500))).await;
+            host.process.run(run.resume().into_future()).await;
+        }
+        7 | 8 => {
+            let asking = run.ask(COUNT, number).into_future();
+            let briefly = async move { tokio::time::timeout(Duration::from_secs(1), asking).await };
+            if let Some(Ok(Ok(answer))) = host.process.run(briefly).await {
+                assert_eq!(answer.0, number, "{key} has answered another question");
+                update(&|order| order.answers.push(answer));
+            }
         }
         _ => match host.process.run(run.signal(NUDGE, number).into_future()).await {
             Some(Ok(Ok(Receipt::Accepted | Receipt::Kept))) => {
@@ -210,6 +237,10 @@ async fn await_status(service: &Service, key: &str, wanted: Status) -> String {
             return Ok(summary.error.unwrap_or_default());
         }
         assert!(summary.ended_at.is_none(), "{key} has ended, and should be {wanted:?}");
+        // The pause of a caller who has given up may arrive late.
+        if summary.status == Status::Paused && wanted == Status::Completed {
+            ask(service, async |theatre| theatre.scripts.at(key).resume().await).await.ok();
+        }
         // A node that was given a short key lifetime has stopped the run. The group has kept its keys.
         let doubts_key =
             summary.error.as_ref().is_some_and(|error| error.contains("retry --force"));

@@ -7,7 +7,7 @@ use consensus_actors::{
     effects::Target,
     prelude::*,
     saga::Sagas,
-    workflow::{Flow, Run, Signal, Start, Step, StepCx, Stop, Workflow},
+    workflow::{Ending, Flow, Limits, Question, Run, Signal, Start, Step, StepCx, Stop, Workflow},
 };
 use consensus_core::WallTime;
 use tokio::{sync::Notify, time::sleep};
@@ -18,7 +18,10 @@ use crate::{
 };
 
 pub(super) const SCRIPTS: &str = "scripts";
+pub(super) const STEPS_AT_ONCE: usize = 4;
 pub(super) const NUDGE: Signal<u64> = Signal::named("nudge");
+/// A run answers with the number of signals that it has received.
+pub(super) const COUNT: Question<u64, (u64, u64)> = Question::named("count");
 const OFFER: Signal<Offer> = Signal::named("offer");
 
 /// This bit keeps the errands of runs apart from those of other callers.
@@ -51,6 +54,13 @@ pub(super) enum Move {
     Child,
     /// Does the same in a transaction.
     ChildInTransaction,
+    /// Waits for three children: one works, one waits and has a child of its own, and one fails.
+    Children,
+    /// Waits for a child with one step.
+    OneChild,
+    /// Waits for a signal, a question or a time.
+    Select,
+    Fail,
     Restart,
     /// Restarts after each short sleep, until three seconds after the first one. A restored run has
     /// less of that time left.
@@ -74,7 +84,17 @@ pub(super) struct Diary {
     pub(super) is_cancelled: bool,
     /// The move whose steps may or may not have had an attempt.
     pub(super) interrupted: Option<String>,
+    /// What it has heard of each child: the digest of its output, or `None` after a failure.
+    pub(super) children: Vec<(String, Option<u64>)>,
+    /// The value and the answer of each question.
+    pub(super) answers: Vec<(u64, u64)>,
     last_result: u64,
+}
+
+impl Diary {
+    pub(super) fn digest(&self) -> u64 {
+        twox_hash::XxHash3_64::oneshot(format!("{self:?}").as_bytes())
+    }
 }
 
 impl Script {
@@ -276,8 +296,50 @@ impl Theatre {
                 let transaction = self.scripts.transaction().call(start);
                 flow.transaction("twin", transaction).await?.map_err(Stop::failed)?;
             }
+            Move::Children | Move::OneChild => self.raise_children(flow, next, &id, diary).await?,
+            Move::Select => {
+                let select = flow.select().signal(NUDGE, |number| Some((number, None)));
+                let select = select.signal(COUNT, |(number, asker)| Some((number, Some(asker))));
+                match select.after("1500ms", None).await? {
+                    Some((number, Some(asker))) => {
+                        diary.answers.push((number, diary.signals.len() as u64));
+                        flow.answer(asker, (number, diary.signals.len() as u64));
+                    }
+                    Some((number, None)) => diary.signals.push(number),
+                    None => {}
+                }
+            }
+            Move::Fail => return Err(Stop::failed("it must fail")),
             Move::QuietRounds => flow.sleep("300ms").await?,
             Move::Restart => unreachable!("`run` restarts"),
+        }
+        Ok(())
+    }
+
+    async fn raise_children(
+        &self,
+        flow: &mut Flow,
+        next: Move,
+        id: &str,
+        diary: &mut Diary,
+    ) -> Result<(), Stop> {
+        let scripts: &[&[Move]] = match next {
+            Move::OneChild => &[&[Move::Step]],
+            _ => &[&[Move::Step, Move::Call], &[Move::Select, Move::OneChild], &[Move::Fail]],
+        };
+        // The steps of a run are those whose ids begin with its key and a slash.
+        let (key, number) = id.rsplit_once('/').expect("it is the id of a move");
+        let keys =
+            Vec::from_iter((0..scripts.len()).map(|child| format!("{key}-{number}.{child}")));
+        let children = keys.iter().zip(scripts.iter().map(|moves| Script::of(moves)));
+        let endings = flow.children("children", &self.scripts, children).await?;
+        for (key, ending) in keys.into_iter().zip(endings) {
+            let digest = match ending {
+                Ending::Completed(diary) => Some(diary.digest()),
+                Ending::Failed(reason) if reason == "it must fail" => None,
+                other => return Err(Stop::failed(format!("{key} has ended as {other:?}"))),
+            };
+            diary.children.push((key, digest));
         }
         Ok(())
     }
@@ -288,8 +350,8 @@ impl Workflow for Script {
     type Services = Theatre;
     const BACKLOG_MAX: usize = 12;
 
-    fn concurrency(_: &str) -> usize {
-        4
+    fn limits(_: &str) -> Limits {
+        Limits::at_once(STEPS_AT_ONCE)
     }
 
     async fn run(&self, flow: &mut Flow, theatre: &Theatre) -> Result<Diary, Stop> {
@@ -311,6 +373,7 @@ impl Workflow for Script {
                 flow.uncancellable(clean_up).await?;
                 break;
             }
+            flow.show(&number);
             let quiet_until =
                 self.quiet_until.unwrap_or_else(|| flow.time() + Duration::from_secs(3));
             if matches!(next, Move::QuietRounds) && flow.time() < quiet_until {

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{
     ask, await_diary, await_status, calm_plan, check_held, check_run,
-    program::{Move, NUDGE, Script},
+    program::{Move, NUDGE, STEPS_AT_ONCE, Script},
     split, start_run, theatre,
 };
 use crate::{
@@ -226,7 +226,7 @@ fn hanging_steps_hold_up_only_their_name() {
         assert_eq!(refused.map_err(|error| error.code()), Err(Code::Busy), "the backlog grows");
 
         nudge(&service, KEY, 1).await;
-        let expected_attempts = Script::concurrency("hanging") as u64 + 1;
+        let expected_attempts = STEPS_AT_ONCE as u64 + 1;
         await_attempts(&service, expected_attempts).await;
         check_run(&service, KEY, &[1]).await;
         assert_eq!(lock(&service.outside).stage.attempts, expected_attempts);
