@@ -9,6 +9,36 @@ from playwright.sync_api import expect, sync_playwright
 expect.set_options(timeout=30_000)
 
 
+def button(page, name):
+    return page.get_by_role("button", name=name, exact=True)
+
+
+def follow(page, *names):
+    for name in names:
+        page.get_by_role("link", name=name, exact=True).first.click()
+
+
+def confirm(page, name, reason=None, result=None):
+    button(page, name).first.click()
+    dialog = page.get_by_role("dialog")
+    if reason:
+        dialog.get_by_role("textbox").fill(reason)
+    button(dialog, name).click()
+    if result:
+        expect(dialog.get_by_role("status")).to_contain_text(result)
+        button(dialog, "Close").click()
+    expect(dialog).to_have_count(0)
+
+
+def call(page, name, **arguments):
+    """Returns the element with the reply."""
+    form = page.get_by_role("form", name=name, exact=True)
+    for label, value in arguments.items():
+        form.get_by_label(label, exact=True).fill(str(value))
+    form.get_by_role("button").last.click()
+    return form.locator("output").last
+
+
 class BrowserCase(Case):
     context = None
 

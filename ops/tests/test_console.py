@@ -10,37 +10,10 @@ import threading
 from pathlib import Path
 from urllib.parse import quote
 
-from browser import BrowserCase, expect
+from browser import BrowserCase, button, call, confirm, expect, follow
 from cluster import EXAMPLES, cli, eventually, request, start
 
 MARKUP = '<img src=x onerror="alert(1)">/?#%&'
-
-
-def button(page, name):
-    return page.get_by_role("button", name=name, exact=True)
-
-
-def follow(page, *names):
-    for name in names:
-        page.get_by_role("link", name=name, exact=True).first.click()
-
-
-def confirm(page, name, reason=None):
-    button(page, name).first.click()
-    dialog = page.get_by_role("dialog")
-    if reason:
-        dialog.get_by_role("textbox").fill(reason)
-    button(dialog, name).click()
-    expect(dialog).to_have_count(0)
-
-
-def call(page, name, **arguments):
-    """Returns the element with the reply."""
-    form = page.get_by_role("form", name=name, exact=True)
-    for label, value in arguments.items():
-        form.get_by_label(label, exact=True).fill(str(value))
-    form.get_by_role("button").last.click()
-    return form.locator("output")
 
 
 class Service(http.server.BaseHTTPRequestHandler):
@@ -221,7 +194,7 @@ class Console(BrowserCase):
         for it in calls:
             nodes[0].call("open", f"bank/keys/{it['key']}", cents=1)
         follow(page, "bank.1-of-12")
-        confirm(page, "Split region")
+        confirm(page, "Split region", result="Done")
         self.look(page, "region")
         page.go_back()
         expect(page.locator(".map rect.accent")).to_have_count(13)

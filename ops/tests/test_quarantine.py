@@ -8,7 +8,8 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Case, cli, credentials, eventually, start
+from browser import BrowserCase, button, expect
+from cluster import cli, credentials, eventually, start
 from manual import blocks, commands, steps
 
 PAGE = "docs/quarantine.md"
@@ -55,7 +56,7 @@ def quarantined_calls(node):
     return sum(map(float, re.findall(r"(?m)^consensus_quarantined_calls\S* (\S+)", node.get("/metrics"))))
 
 
-class Quarantine(Case):
+class Quarantine(BrowserCase):
     def start_with_cycle(self, env=None, **settings):
         # The nodes inherit this, and so leave no core dumps.
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -87,6 +88,8 @@ class Quarantine(Case):
         self.assertRegex(second.cli(*listing), r"charts +acme +approve\s+1 of 1")
         calls = [{"group": "charts", "key": "acme", "call": "approve"}]
         self.assertEqual(first.get("/v1/quarantine?group=charts"), {"total": 1, "calls": calls})
+        row = self.open(f"http://{first.http}/console").get_by_role("row", name="acme approve")
+        expect(button(row, "Clear quarantine")).to_be_visible()
         first.cli(*repair)
         self.assertEqual(second.cli(*clear), "cleared: 1\n")
         self.assertEqual(first.cli(*approve), "2\n")

@@ -32,6 +32,11 @@ pub(crate) struct ActorRow {
     pub(crate) events: bool,
     pub(crate) effects: bool,
     pub(crate) indexed: bool,
+    pub(crate) totals: bool,
+    pub(crate) log: bool,
+    pub(crate) changes: bool,
+    /// If the states are the partitions of a keyspace: its tables, without groups of their own.
+    pub(crate) tables: Vec<Self>,
     pub(crate) groups: usize,
     pub(crate) leaderless: usize,
     /// How many groups each node leads.
@@ -270,6 +275,8 @@ pub(crate) struct Operation {
     pub(crate) doc: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) read: Option<String>,
+    /// The role that a caller needs at least.
+    pub(crate) role: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -180,6 +180,9 @@ pub(crate) struct IndexRow {
     /// The type of its values.
     pub(crate) r#type: String,
     pub(crate) doc: String,
+    /// Whether it is a total, which has sums instead of keys.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub(crate) total: bool,
 }
 
 /// A page of a scan or a lookup.

@@ -15,6 +15,7 @@ use serde::{
     },
     forward_to_deserialize_any,
 };
+use serde_json::value::RawValue;
 
 use crate::base::{duration::IntoDuration, error::Result};
 
@@ -26,7 +27,7 @@ pub(crate) struct OperationName<'a> {
 }
 
 /// A JSON object whose values are not parsed yet.
-pub(crate) type JsonArguments<'a> = BTreeMap<String, &'a serde_json::value::RawValue>;
+pub(crate) type JsonArguments<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The arguments of a command or query, as a tool sends them.
 #[derive(Clone, Debug)]
@@ -197,10 +198,32 @@ impl RawArgument<'_> {
 
 type JsonParser<'a> = serde_json::Deserializer<serde_json::de::StrRead<'a>>;
 
-/// Describes an error without its position, which counts from the start of one argument.
-fn json_reason(error: serde_json::Error) -> String {
+/// Describes an error in the JSON of one argument. Its position there says little to a user, so the
+/// path of the wrong value replaces it.
+fn json_reason(json: &str, error: &serde_json::Error) -> String {
     let position = format!(" at line {} column {}", error.line(), error.column());
-    error.to_string().trim_end_matches(&position).to_owned()
+    let text = error.to_string();
+    let reason = text.trim_end_matches(&position);
+    let earlier_lines = json.split_inclusive('\n').take(error.line().saturating_sub(1));
+    let offset = earlier_lines.map(str::len).sum::<usize>() + error.column();
+    match path_at(json, offset).trim_start_matches('.') {
+        "" => reason.to_owned(),
+        path => format!("at `{path}`: {reason}"),
+    }
+}
+
+/// Returns the path of the innermost value that has a byte offset, or ends there: `.items[2].cents`.
+fn path_at(json: &str, offset: usize) -> String {
+    let fields = serde_json::from_str::<JsonArguments<'_>>(json).unwrap_or_default();
+    let fields = fields.into_iter().map(|(name, value)| (format!(".{name}"), value));
+    let items = serde_json::from_str::<Vec<&RawValue>>(json).unwrap_or_default();
+    let items = items.into_iter().enumerate().map(|(place, value)| (format!("[{place}]"), value));
+    let path_within = |(step, value): (String, &RawValue)| {
+        let start = value.get().as_ptr().addr() - json.as_ptr().addr();
+        let inner_offset = offset.checked_sub(start).filter(|inner| *inner <= value.get().len())?;
+        Some(step + &path_at(value.get(), inner_offset))
+    };
+    fields.chain(items).find_map(path_within).unwrap_or_default()
 }
 
 /// Returns an error that names the argument.
@@ -217,7 +240,7 @@ macro_rules! named {
         ) -> Result<V::Value, Reason> {
             let read = match self.value {
                 RawArgument::Json(value) => {
-                    JsonParser::from_str(value).$method($($arg,)* visitor).map_err(json_reason)
+                    JsonParser::from_str(value).$method($($arg,)* visitor).map_err(|error| json_reason(value, &error))
                 }
                 RawArgument::Text(text) => {
                     Text(text).$method($($arg,)* visitor).map_err(|error| error.to_string())
@@ -273,7 +296,7 @@ impl<'de> Deserializer<'de> for Argument<'de> {
             }
             (None, RawArgument::Json(value)) => JsonParser::from_str(value)
                 .deserialize_struct(name, fields, visitor)
-                .map_err(json_reason),
+                .map_err(|error| json_reason(value, &error)),
             (None, RawArgument::Text(text)) => Text(text)
                 .deserialize_struct(name, fields, visitor)
                 .map_err(|error| error.to_string()),
@@ -494,5 +517,29 @@ mod tests {
         }
         let wrong = text("wait", &[("at_most", "5 parsecs")]).unwrap_err();
         assert!(wrong.starts_with("argument `at_most`: \"5 parsecs\" is not"), "{wrong}");
+    }
+
+    // Goal: the error for a nested argument names the wrong value, whatever is wrong with it.
+    #[test]
+    fn nested_error_has_its_path() {
+        #[derive(Debug, serde::Deserialize)]
+        #[expect(dead_code)]
+        struct Order {
+            cents: u8,
+            parts: Vec<Self>,
+        }
+        for (json, expected) in [
+            (r#"{"cents":300,"parts":[]}"#, "at `cents`: invalid value"),
+            (r#"{"cents":[1],"parts":[]}"#, "at `cents`: invalid type"),
+            (
+                "{\"cents\":1,\n\"parts\":[{\"cents\":1,\"parts\":[]},\n{\"cents\":\"é\"}]}",
+                "at `parts[1].cents`",
+            ),
+            (r#"{"cents":1,"parts":[{"cents":1}]}"#, "at `parts[0]`: missing field `parts`"),
+            (r#"{"cents":1}"#, "argument `input`: missing field `parts`"),
+        ] {
+            let error = read_argument::<Order>("input", RawArgument::Json(json)).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }

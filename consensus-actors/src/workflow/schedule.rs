@@ -15,9 +15,11 @@ use super::{
     children::Bond,
     definition::{Signal, SignalType, Stop, Workflow, encode_input},
     flow::Flow,
+    runs::Runs,
     state::Run,
     tools::read_input,
     values::read_stored,
+    view::RunName,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -144,6 +146,10 @@ impl<W: Workflow + Clone> Schedule<W> {
         runs: &Family<Run<W>>,
     ) -> Result<(), Stop> {
         let child = [(format!("{}@{}", flow.key(), date.local), self.input.clone())];
+        flow.show(&RunName {
+            workflow: Runs::of_family(runs).name().to_owned(),
+            key: child[0].0.clone(),
+        });
         let bond = Bond::Schedule { waits: !self.overlapping };
         // The end of a schedule must not stop the work of a date halfway.
         flow.uncancellable(async |flow| flow.launch("date", runs, &child, bond).await).await?;

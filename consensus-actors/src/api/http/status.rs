@@ -12,6 +12,7 @@ use crate::{
     base::error::Result,
     config::sharding::family_or_own_name,
     node::{
+        access::authorization::role_for,
         health::{
             diagnosis, overview,
             readiness::{dead_reason, unready_reason},
@@ -129,35 +130,42 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [name, ..], .. } = request;
     let group = node.catalog.group_or_family(&name)?;
     let interface = group.kind.state.interface;
-    let describe = |operations: &[consensus_core::Operation],
-                    are_queries: bool|
-     -> Vec<Operation> {
-        let describe = |operation: &consensus_core::Operation| {
-            let arguments = operation
-                .arguments
+    let describe =
+        |operations: &[consensus_core::Operation], are_queries: bool| -> Vec<Operation> {
+            let describe = |operation: &consensus_core::Operation| {
+                let arguments = operation
+                    .arguments
+                    .iter()
+                    .map(|argument| Argument {
+                        name: argument.name.into(),
+                        r#type: argument.kind.into(),
+                    })
+                    .collect();
+                let read = are_queries.then(|| match group.is_eventual() {
+                    true => "one".into(),
+                    false => (group.kind.state.read_level)(operation.name).to_string(),
+                });
+                let role = role_for(&group, operation.name, !are_queries).to_string();
+                Operation {
+                    name: operation.name.into(),
+                    arguments,
+                    doc: operation.doc.into(),
+                    read,
+                    role,
+                }
+            };
+            operations
                 .iter()
-                .map(|argument| Argument {
-                    name: argument.name.into(),
-                    r#type: argument.kind.into(),
-                })
-                .collect();
-            let read = are_queries.then(|| match group.is_eventual() {
-                true => "one".into(),
-                false => (group.kind.state.read_level)(operation.name).to_string(),
-            });
-            Operation { name: operation.name.into(), arguments, doc: operation.doc.into(), read }
+                .filter(|operation| group.kind.offers(operation.name))
+                .map(describe)
+                .collect()
         };
-        operations
-            .iter()
-            .filter(|operation| group.kind.offers(operation.name))
-            .map(describe)
-            .collect()
-    };
     let indexes = group.kind.offered_indexes().map(|index| IndexRow {
         name: index.definition.name.into(),
         version: index.definition.version,
         r#type: index.value_type.into(),
         doc: index.doc.into(),
+        total: index.definition.is_total,
     });
     let keyspace = group.table().map(|_| family_or_own_name(&group.name));
     ok(&Interface {

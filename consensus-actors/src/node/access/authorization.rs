@@ -100,14 +100,12 @@ pub(crate) fn authorize(
         authorize(node, principal, group, &Intent::query("log", intent.reach.clone()))?;
     }
     let Intent { operation, is_command, is_export, .. } = *intent;
-    principal.require(match is_command {
-        // These commands can give up a saga.
-        true if group.kind.keeps_sagas => Role::Operate,
-        true if group.kind.operator_commands.contains(&operation) => Role::Operate,
-        true => Role::Write,
-        // A state may have fields that no query reveals.
-        false if is_export => Role::Operate,
-        false => Role::Read,
+    // A state may have fields that no query reveals.
+    let reads_states = is_export && !is_command;
+    principal.require(if reads_states {
+        Role::Operate
+    } else {
+        role_for(group, operation, is_command)
     })?;
     // Conditions and cursors reveal the values of an index.
     let closed = match intent.index.as_deref() {
@@ -249,5 +247,16 @@ pub(in crate::node) fn authorize_request(
             Err(Error::new(Code::Forbidden, message))
         }
         None => principal.require(Role::Operate),
+    }
+}
+
+/// Returns the role that a command or a query needs.
+pub(crate) fn role_for(group: &Group, operation: &str, is_command: bool) -> Role {
+    match is_command {
+        // These commands can give up a saga.
+        true if group.kind.keeps_sagas => Role::Operate,
+        true if group.kind.operator_commands.contains(&operation) => Role::Operate,
+        true => Role::Write,
+        false => Role::Read,
     }
 }

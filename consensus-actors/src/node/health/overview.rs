@@ -18,6 +18,7 @@ use crate::{
         sharding::{family_of, family_or_own_name},
         table::ZONE,
     },
+    group::hosted::{Group, HostedType},
     node::{
         Shared,
         operations::backup::last_backup,
@@ -62,18 +63,12 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
     for (name, group) in groups.iter().filter(|(_, group)| group.is_routed()) {
         let kind = group.view_of("").map_or(group.kind, |partitions| partitions.kind);
         let name = if kind.has_keys { family_or_own_name(name) } else { name };
-        let row = rows.entry(name).or_insert_with(|| ActorRow {
-            name: name.to_owned(),
-            state: kind.name,
-            protocol: group.protocol.name(),
-            keyed: kind.has_keys,
-            sharded: group.family.is_some(),
-            sagas: kind.keeps_sagas,
-            workflow: kind.is_workflow(),
-            events: kind.event_type.is_some() && !kind.is_program_only,
-            effects: !kind.state.effects.commands.is_empty(),
-            indexed: kind.offered_indexes().any(|index| !index.definition.is_total),
-            ..ActorRow::default()
+        let row = rows.entry(name).or_insert_with(|| {
+            let tables = group.kind.table_families(name).into_iter().filter_map(|family| {
+                let table = node.catalog.group_or_family(&family).ok()?;
+                Some(actor_row(&family, table.kind, group))
+            });
+            ActorRow { tables: tables.collect(), ..actor_row(name, kind, group) }
         });
         row.groups += 1;
         match group.status().leader {
@@ -83,6 +78,26 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
         }
     }
     rows.into_values().collect()
+}
+
+fn actor_row(name: &str, kind: &HostedType, group: &Group) -> ActorRow {
+    let effects = &kind.state.effects;
+    ActorRow {
+        name: name.to_owned(),
+        state: kind.name,
+        protocol: group.protocol.name(),
+        keyed: kind.has_keys,
+        sharded: group.family.is_some(),
+        sagas: kind.keeps_sagas,
+        workflow: kind.is_workflow(),
+        events: kind.event_type.is_some() && !kind.is_program_only,
+        effects: !effects.commands.is_empty(),
+        indexed: kind.offered_indexes().any(|index| !index.definition.is_total),
+        totals: kind.offered_indexes().any(|index| index.definition.is_total),
+        log: effects.has_log,
+        changes: effects.has_changes,
+        ..ActorRow::default()
+    }
 }
 
 pub(in crate::node) fn own_overview(node: &Shared, wanted: &str) -> NodeOverview {

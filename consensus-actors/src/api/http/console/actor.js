@@ -3,13 +3,13 @@
 /** @import { Child } from "./dom.js" */
 /** @import { Actor, Item, Place } from "./answers" */
 import { Problem, inUrlOrForm, post, refresh, request, sleep, stream } from "./api.js";
+import { verb } from "./dialog.js";
 import { html, identified, update } from "./dom.js";
 import { callPath, describe, form } from "./forms.js";
 import { indexesTab } from "./indexes.js";
 import {
   badge,
   card,
-  clip,
   count,
   duration,
   failure,
@@ -25,8 +25,8 @@ import {
   row,
   table,
   time,
-  verb,
 } from "./parts.js";
+import { changesTab, logCard, stateCard, totalsTab } from "./records.js";
 import { runsTab } from "./runs.js";
 import { cluster, may } from "./state.js";
 
@@ -81,63 +81,39 @@ function keysCard(actor, place) {
 }
 
 /**
- * Shows a state itself. It is read only on demand, since the audit log records each export.
- * @param {Actor} actor
- * @param {() => string} key
- */
-function stateCard(actor, key) {
-  const output = html("output");
-  const onclick = async () => {
-    try {
-      const content = inUrlOrForm(actor.keyed ? { key: key() } : {});
-      const path = ["v1", "groups", actor.name, "export"];
-      const [found] = (await request(path, { ...content, method: "POST" })).states;
-      const text = found && clip(JSON.stringify(found.state, null, 2), 100_000);
-      update(output, text ? html("pre", {}, text) : note("This key has no state."));
-    } catch (error) {
-      update(output, failure(error));
-    }
-  };
-  return card("State", html("button", { onclick }, "Show state"), output);
-}
-
-/**
  * Shows a form for each command and query, and for a family the choice of a key.
  * @param {Actor} actor
  * @param {Place} place
  */
 function callsTab(actor, place) {
   const forms = html("div", { class: "forms" });
-  // An empty field means no key. The empty key is chosen only by its link in the list.
-  const key = () => {
-    const chosen = place.parameters.get("key");
-    if (actor.keyed && chosen === null) {
-      throw new Error("Enter the key to call, or choose one from the list.");
-    }
-    return chosen ?? "";
-  };
+  // Such a query serves Rust clients, and answers with bytes.
+  /** @param {{name: string}} query */
+  const isForPeople = ({ name }) => !(actor.workflow && name.startsWith("encoded_"));
   describe(actor).then(
     ({ commands, queries }) =>
       forms.append(
-        ...commands.map((command) => form(actor, key, "commands", command)),
-        ...queries.map((query) => form(actor, key, "queries", query)),
-        ...(may("operate") ? [stateCard(actor, key)] : []),
+        ...commands.map((command) => form(actor, place, "commands", command)),
+        ...queries.filter(isForPeople).map((query) => form(actor, place, "queries", query)),
+        ...(actor.log ? [logCard(actor, place)] : []),
+        ...(may("operate") ? [stateCard(actor, place)] : []),
       ),
     (error) => forms.append(failure(error)),
   );
   if (!actor.keyed) return forms;
 
-  const keyField = filter(place, "key", "The key to call");
+  const isPartition = actor.tables.length > 0;
+  const keyField = filter(place, "key", isPartition ? "The partition to call" : "The key to call");
   const target = note();
   const showTarget = () => {
-    if (place.parameters.has("key")) update(target, "Calls go to ", keyText(key()), ".");
-    else update(target, "No key is chosen.");
+    const key = place.parameters.get("key");
+    if (key === null) update(target, "No key is chosen.");
+    else update(target, "Calls go to ", keyText(key), ".");
   };
   showTarget();
   keyField.oninput = () => {
     showTarget();
-    // The replies that are shown came from another key.
-    for (const output of forms.querySelectorAll("output")) update(output);
+    dispatchEvent(new Event("key"));
   };
   const calls = html("div", { class: "stack" }, card(null, keyField, target), forms);
   return html("div", { class: "sidebar" }, keysCard(actor, place), calls);
@@ -304,6 +280,8 @@ function tabBar(actor, place, openTab) {
   const tabs = [{ name: "calls", label: "Calls" }];
   if (actor.workflow) tabs.unshift({ name: "runs", label: "Runs" });
   if (actor.indexed) tabs.push({ name: "indexes", label: "Indexes" });
+  if (actor.totals) tabs.push({ name: "totals", label: "Totals" });
+  if (actor.changes) tabs.push({ name: "changes", label: "Changes" });
   if (actor.effects) {
     tabs.push({ name: "timers", label: "Timers" }, { name: "outbox", label: "Outbox" });
   }
@@ -335,6 +313,10 @@ function tabContent(actor, place, tab) {
       return runsTab(actor, place);
     case "indexes":
       return indexesTab(actor, place);
+    case "totals":
+      return totalsTab(actor, place);
+    case "changes":
+      return changesTab(actor, place);
     case "events":
       return eventsTab(actor, place);
     case "timers":
@@ -352,13 +334,16 @@ function tabContent(actor, place, tab) {
  * @returns {Child[]}
  */
 export function actorView(place) {
-  const actors = cluster.actors.filter((hosted) => !hosted.sagas);
+  const actors = cluster.actors
+    .filter((hosted) => !hosted.sagas)
+    .flatMap((hosted) => [hosted, ...hosted.tables]);
   const [name = actors[0]?.name, chosenTab] = place.path;
   const actor = actors.find((hosted) => hosted.name === name);
   if (!actor) {
     const text = name ? `This node hosts no actor ${name}.` : "This node hosts no actors.";
     return [html("h1", {}, "Actors"), note(text)];
   }
+  const keyspace = actors.find((hosted) => hosted.tables.includes(actor));
   const tab = chosenTab ?? (actor.workflow ? "runs" : "calls");
   const actorLinks = actors.map((hosted) =>
     navLink(hosted.name, href(["actors", hosted.name]), hosted === actor),
@@ -369,7 +354,8 @@ export function actorView(place) {
       html("h1", {}, name),
       html("code", {}, actor.state),
       badge(actor.protocol),
-      link("Replicas", ["groups", name]),
+      keyspace && badge(`a table of ${keyspace.name}`),
+      link("Replicas", ["groups", keyspace?.name ?? name]),
     ),
     tabBar(actor, place, tab),
     tabContent(actor, place, tab),

@@ -24,6 +24,10 @@ export interface Actor {
   events: boolean;
   effects: boolean;
   indexed: boolean;
+  totals: boolean;
+  log: boolean;
+  changes: boolean;
+  tables: Actor[];
   groups: number;
   leaderless: number;
   leaders: Record<string, number>;
@@ -130,6 +134,7 @@ export interface Region {
 export interface Operation {
   name: string;
   doc: string;
+  role: Role;
   arguments: { name: string; type: string }[];
 }
 export interface Interface {
@@ -140,6 +145,7 @@ export interface Interface {
 export interface Index {
   name: string;
   type: string;
+  total?: boolean;
 }
 export interface Item {
   id: string;
@@ -267,4 +273,22 @@ export interface Run {
     error: string | null;
   })[];
   unread_signals: { name: string; value: unknown }[];
+  progress: unknown;
+  parent: RunName | null;
+  open_children: RunName[];
+}
+
+export interface RunName {
+  workflow: string;
+  key: string;
+}
+
+export interface EndedChildren {
+  workflow: string;
+  endings: { key: string; status: string; value: unknown }[];
+}
+
+export interface Quarantine {
+  total: number;
+  calls: { group: string; key: string | null; call: string }[];
 }

@@ -1,9 +1,10 @@
 // The view of nodes, links, activity and findings.
 
-/** @import { NodeState, Place, StorageReport, Usage } from "./answers" */
+/** @import { NodeState, Place, Quarantine, StorageReport, Usage } from "./answers" */
 import { refresh, request } from "./api.js";
 import { chart } from "./chart.js";
 import { isCut, kill, loadSwitch, setLinks } from "./dev.js";
+import { verb } from "./dialog.js";
 import { html, identified, svg } from "./dom.js";
 import {
   badge,
@@ -12,13 +13,14 @@ import {
   count,
   duration,
   following,
+  keyText,
   link,
   live,
   note,
   row,
   table,
 } from "./parts.js";
-import { cluster, groupCount, isDev, nodeOf, recent } from "./state.js";
+import { cluster, groupCount, isDev, may, nodeOf, recent } from "./state.js";
 
 /** Beyond so many nodes, only broken links are drawn. */
 const LINKED_MAX = 12;
@@ -270,6 +272,39 @@ function backupLine() {
   return row(note(text), isOverdue && badge("overdue", "bad"));
 }
 
+/** Sums up the nodes, the groups and the backups. */
+function healthLine() {
+  const ready = cluster.nodes.filter((node) => !node.unready).length;
+  const all = cluster.members.length;
+  const leaderless = cluster.actors.reduce((sum, actor) => sum + actor.leaderless, 0);
+  return row(
+    badge(`${ready} of ${all} nodes ready`, ready === all ? "good" : "bad"),
+    leaderless > 0 && badge(`groups without a leader: ${leaderless}`, "bad"),
+    backupLine(),
+  );
+}
+
+/** @param {Quarantine} quarantine */
+function quarantineCard({ total, calls }) {
+  if (total === 0) return null;
+  const rows = calls.map(({ group, key, call }) => [
+    group,
+    key !== null && keyText(key),
+    html("code", {}, call),
+    verb(
+      "Clear quarantine",
+      `All quarantined calls of ${group} can run again. Unless their cause is gone, they end or block nodes again.`,
+      () => request(["v1", "groups", group, "quarantine"], { method: "DELETE" }),
+    ),
+  ]);
+  return card(
+    "Quarantined calls",
+    note("These calls have ended or blocked nodes, and are now rejected."),
+    table(["Actor", "Key", "Call", "Actions"], rows, "", calls),
+    total > calls.length && note(`These are the first of ${count(total)}.`),
+  );
+}
+
 /** @param {StorageReport} report */
 function hitRate(report) {
   const reads = report.cache_hits + report.cache_misses;
@@ -346,16 +381,17 @@ export function clusterView({ signal }) {
   refreshOnHealthChange(signal);
   const drawing = card("Nodes and links", following(signal, drawNodes));
   const activity = card("Activity", isDev() && loadSwitch(signal), following(signal, chart));
-  const nodes = following(signal, () => [nodeTable(), backupLine(), storageTable()]);
+  const nodes = following(signal, () => [nodeTable(), storageTable()]);
   const findings = live(signal, 10_000, () => request(["v1", "findings"]), findingList);
   const invitation =
     "Several nodes have a copy of your state. Start the load, then cut all links of the leader, " +
     "or kill it. Another node takes over.";
   return [
     html("h1", {}, "Cluster"),
+    card("Health", following(signal, healthLine), findings),
+    may("operate") && live(signal, 10_000, () => request(["v1", "quarantine"]), quarantineCard),
     isDev() && note(invitation),
     html("div", { class: "columns" }, drawing, activity),
     card(null, nodes),
-    card("Findings", findings),
   ];
 }

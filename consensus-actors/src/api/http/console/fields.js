@@ -2,8 +2,8 @@
 // digits.
 
 /** @import { Schema } from "./answers" */
-import { html } from "./dom.js";
-import { row } from "./parts.js";
+import { html, update } from "./dom.js";
+import { clip, hasHiddenParts, note, quoted, row, textArea } from "./parts.js";
 
 /** @typedef {{element: HTMLElement, read: () => string}} Field */
 /** @typedef {{label: string, make: () => Field}} Alternative */
@@ -42,7 +42,7 @@ function field(schema, name, outer) {
   }
   if (oneOf || schema.enum) {
     const alternatives = (oneOf ?? [schema]).flatMap((variant) => variants(variant, context));
-    return choice(name, alternatives);
+    return requiredChoice(name, alternatives, context);
   }
   const isDuration = properties?.secs && properties.nanos && schema.required?.length === 2;
   if (isDuration && context.depth <= 2) return durationField(name, context);
@@ -144,15 +144,14 @@ function expectedInput({ type, minimum }) {
  * @param {Context} context
  * @returns {Field}
  */
-function plain({ type, minimum }, name, { isSample }) {
+function plain({ type, minimum }, name, context) {
+  const { isSample } = context;
   if (type === "boolean") {
-    const element = html("input", { type: "checkbox", "aria-label": name });
-    return { element, read: () => String(element.checked) };
+    const no = { label: "No", make: () => constant("false") };
+    const yes = { label: "Yes", make: () => constant("true") };
+    return requiredChoice(name, [no, yes], context);
   }
-  if (type === "string") {
-    const element = html("textarea", { rows: 1, "aria-label": name }, isSample && "demo");
-    return { element, read: () => JSON.stringify(element.value) };
-  }
+  if (type === "string") return textField(name, context);
   const placeholder = expectedInput({ type, minimum });
   const element = html("input", {
     "aria-label": name,
@@ -171,6 +170,42 @@ function plain({ type, minimum }, name, { isSample }) {
     return text;
   };
   return { element, read };
+}
+
+/**
+ * Returns a field for a string. It points out what a pasted text hides, such as a line break at its end.
+ * @param {string} name
+ * @param {Context} context
+ * @returns {Field}
+ */
+function textField(name, { isSample }) {
+  const area = textArea({ "aria-label": name });
+  area.value = isSample ? "demo" : "";
+  const hint = note();
+  area.oninput = () =>
+    update(hint, hasHiddenParts(area.value) && `This is sent as ${clip(quoted(area.value), 200)}.`);
+  return {
+    element: html("div", { class: "field" }, area, hint),
+    read: () => JSON.stringify(area.value),
+  };
+}
+
+/**
+ * Returns a menu in which nothing is chosen at first, so that no value is sent by oversight.
+ * @param {string} name
+ * @param {Alternative[]} alternatives
+ * @param {Context} context
+ * @returns {Field}
+ */
+function requiredChoice(name, alternatives, { isSample }) {
+  if (isSample || alternatives.length === 1) return choice(name, alternatives);
+  const read = () => {
+    throw new Error(`Choose a value for ${name}.`);
+  };
+  return choice(name, [
+    { label: "Choose…", make: () => ({ ...constant(""), read }) },
+    ...alternatives,
+  ]);
 }
 
 /**

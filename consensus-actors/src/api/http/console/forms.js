@@ -1,10 +1,14 @@
 // The form of a command or a query, from the node's description of its types.
 
-/** @import { Actor, Interface, OpenApi, Operation, Schema } from "./answers" */
-import { Problem, refresh, request } from "./api.js";
-import { html, update } from "./dom.js";
+/** @import { Child } from "./dom.js" */
+/** @import { Actor, Interface, OpenApi, Operation, Place, Schema } from "./answers" */
+import { request } from "./api.js";
+import { answerList, lastSent, sendCommand } from "./calls.js";
+import { askToConfirm } from "./dialog.js";
+import { html } from "./dom.js";
 import { struct } from "./fields.js";
-import { badge, card, clip, failure, note, row } from "./parts.js";
+import { badge, card, failure, note, quoted, row, time } from "./parts.js";
+import { RUN_ORDERS, jsonBlock, refusalIn, replyBlock } from "./replies.js";
 import { may } from "./state.js";
 
 /** @typedef {"commands" | "queries"} Kind */
@@ -86,64 +90,147 @@ function asQuery(entries) {
 }
 
 /**
+ * Returns the key that the view's URL names, or `null` for an actor without keys. An empty field means no
+ * key, so the empty key is chosen only by its link in the list.
+ * @param {Actor} actor
+ * @param {Place} place
+ */
+export function chosenKey(actor, place) {
+  const key = place.parameters.get("key");
+  if (actor.keyed && key === null) {
+    throw new Error("Enter the key to call, or choose one from the list.");
+  }
+  return actor.keyed ? key : null;
+}
+
+/**
+ * Waits until a run has answered a question.
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
+async function awaitAnswer(path, signal) {
+  while (!signal.aborted) {
+    const body = await request(path, { query: { wait: "20s" } });
+    if ("answer" in body) return jsonBlock(body.answer);
+  }
+  return null;
+}
+
+/**
+ * Sends a command, and returns what to show of it.
+ * @param {Actor} actor
+ * @param {string} key
+ * @param {string} name
+ * @param {string} body
+ * @param {AbortSignal} signal
+ * @returns {Promise<Child[]>}
+ */
+async function commandResult(actor, key, name, body, signal) {
+  const path = callPath(actor, key, "commands", name);
+  /** @param {unknown} reply */
+  const isRefusal = (reply) => refusalIn(reply, actor.workflow) !== null;
+  let answered;
+  try {
+    answered = await sendCommand(path, body, isRefusal);
+  } catch (error) {
+    const isUnknown = lastSent(path, body)?.isApplied === false;
+    const advice =
+      "It may have taken effect. Send it again unchanged to learn its result. It is applied at most once.";
+    return [failure(error), isUnknown && note(advice)];
+  }
+  const { reply, firstSentAt } = answered;
+  const question = actor.workflow ? reply.Ok?.asked : undefined;
+  const result =
+    question === undefined
+      ? replyBlock(reply, actor.workflow)
+      : await awaitAnswer(callPath(actor, key, "answers", JSON.stringify(question)), signal);
+  return [
+    result,
+    firstSentAt !== null && note(`This is the result of the call from ${time(firstSentAt)}.`),
+  ];
+}
+
+/**
+ * Returns the label and the text of the question that a command needs first, if it needs one.
+ * @param {Actor} actor
+ * @param {string} key
+ * @param {string} name
+ * @param {string} body
+ * @returns {[string, string] | null}
+ */
+function questionBefore(actor, key, name, body) {
+  if (actor.workflow && Object.hasOwn(RUN_ORDERS, name)) {
+    const [label, effect] = RUN_ORDERS[name];
+    const warning = JSON.parse(body).force
+      ? " With force, an operation may take effect twice."
+      : "";
+    return [label, `The run ${quoted(key)} ${effect}${warning}`];
+  }
+  const earlier = lastSent(callPath(actor, key, "commands", name), body);
+  if (!earlier?.isApplied) return null;
+  const forKey = actor.keyed ? ` for ${quoted(key)}` : "";
+  return [
+    "Send again",
+    `The same ${name}${forKey} was applied at ${time(earlier.time)}. This applies it once more.`,
+  ];
+}
+
+/**
  * Returns a form that calls an operation, or only its signature if the user may not call it.
  * @param {Actor} actor
- * @param {() => string} key
+ * @param {Place} place
  * @param {Kind} kind
  * @param {Operation} operation
  */
-export function form(actor, key, kind, operation) {
+export function form(actor, place, kind, operation) {
+  const { name } = operation;
   const isCommand = kind === "commands";
-  const title = html("h2", {}, html("code", {}, operation.name));
-  const kindBadge = isCommand ? badge("command", "accent") : badge("query");
-  const head = [row(title, kindBadge), operation.doc && note(operation.doc)];
-  if (isCommand && !may("write")) {
+  const title = html("h2", {}, html("code", {}, name));
+  const commandBadge = badge(actor.tables.length > 0 ? "procedure" : "command", "accent");
+  const head = [
+    row(title, isCommand ? commandBadge : badge("query")),
+    operation.doc && note(operation.doc),
+  ];
+  if (!may(operation.role)) {
     const signature = operation.arguments.map(({ name, type }) => `${name}: ${type}`).join(", ");
-    return card(null, head, html("code", {}, signature));
+    return card(
+      null,
+      head,
+      html("code", {}, signature),
+      note(`It needs the role ${operation.role}.`),
+    );
   }
   const fields = argumentFields(actor, kind, operation);
-  const output = html("output");
-  // A command with an unknown outcome keeps its idempotency key, so a second click cannot apply it
-  // twice.
-  /** @type {{call: string, idempotencyKey: string} | null} */
-  let unanswered = null;
-  const send = () => {
-    const path = callPath(actor, key(), kind, operation.name);
-    if (!isCommand) return request(path, { query: asQuery(fields.entries()) });
-    const body = fields.read();
-    const call = path.join() + body;
-    if (unanswered?.call !== call) {
-      const idempotencyKey = crypto.getRandomValues(new BigUint64Array(2)).join("-");
-      unanswered = { call, idempotencyKey };
-    }
-    const headers = { "Idempotency-Key": unanswered.idempotencyKey };
-    return request(path, { method: "POST", body, headers });
-  };
+  const answers = answerList(place.signal, !isCommand);
 
-  let isBusy = false;
-  /** @param {Event} event */
-  const onsubmit = async (event) => {
-    event.preventDefault();
-    if (isBusy) return;
-    isBusy = true;
-    update(output, note("Waiting…"));
-    try {
-      const { reply } = await send();
-      update(output, html("pre", {}, clip(JSON.stringify(reply, null, 2), 100_000)));
-      unanswered = null;
-      if (isCommand) refresh();
-    } catch (error) {
-      const isUnknown = isCommand && error instanceof Problem && error.outcome === "unknown";
-      update(
-        output,
-        failure(error),
-        isUnknown &&
-          note("Send it again unchanged to learn its result. It is applied at most once."),
-      );
+  const call = () => {
+    const key = chosenKey(actor, place);
+    const body = fields.read();
+    const details = body === "{}" ? "" : body;
+    if (!isCommand) {
+      const query = asQuery(fields.entries());
+      const reading = () => request(callPath(actor, key ?? "", kind, name), { query });
+      answers.show(key, details, async () => replyBlock((await reading()).reply, false));
+      return;
     }
-    isBusy = false;
+    if (answers.isWaitingFor(key, details)) return;
+    const send = async () => {
+      answers.show(key, details, () => commandResult(actor, key ?? "", name, body, place.signal));
+    };
+    const question = questionBefore(actor, key ?? "", name, body);
+    if (question) askToConfirm(...question, send);
+    else send();
+  };
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    try {
+      call();
+    } catch (error) {
+      answers.refuse(error);
+    }
   };
   const button = html("button", { class: isCommand && "primary" }, isCommand ? "Send" : "Read");
-  const content = card(null, head, fields.element, button, output);
-  return html("form", { class: kind, "aria-label": operation.name, onsubmit }, content);
+  const content = card(null, head, fields.element, button, answers.element);
+  return html("form", { class: kind, "aria-label": name, onsubmit }, content);
 }

@@ -2,6 +2,7 @@
 
 /** @import { Actor, Place, Replica } from "./answers" */
 import { post } from "./api.js";
+import { verb } from "./dialog.js";
 import { html, identified, svg } from "./dom.js";
 import {
   badge,
@@ -16,7 +17,6 @@ import {
   row,
   table,
   time,
-  verb,
 } from "./parts.js";
 import { regionCard, regionMap } from "./regions.js";
 import { cluster, focus, nodeOf } from "./state.js";

@@ -3,7 +3,17 @@
 /** @import { Actor, Index, Interface, Place } from "./answers" */
 import { inUrlOrForm, refresh, request } from "./api.js";
 import { html, identified, update } from "./dom.js";
-import { card, count, failure, filter, keyText, link, live, note } from "./parts.js";
+import {
+  card,
+  count,
+  failure,
+  filter,
+  forPresentFilters,
+  keyText,
+  link,
+  live,
+  note,
+} from "./parts.js";
 
 /** The keys on a page. */
 const PAGE_KEYS = 50;
@@ -67,7 +77,7 @@ function lookupCards(actor, place, indexes) {
   const total = html("output");
   const countButton = html("button", { type: "button" }, "Count");
   countButton.onclick = () =>
-    lookUp("count").then(
+    forPresentFilters(() => lookUp("count")).then(
       (answer) => update(total, `Matching keys: ${count(answer.count)}`),
       (error) => update(total, failure(error)),
     );
@@ -102,7 +112,14 @@ export function indexesTab(actor, place) {
   /** @type {Promise<Interface>} */
   const described = request(["v1", "groups", actor.name]);
   described.then(
-    ({ indexes }) => tab.append(...lookupCards(actor, place, indexes ?? [])),
+    ({ indexes = [] }) =>
+      tab.append(
+        ...lookupCards(
+          actor,
+          place,
+          indexes.filter((index) => !index.total),
+        ),
+      ),
     (error) => tab.append(failure(error)),
   );
   return tab;

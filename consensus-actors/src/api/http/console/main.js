@@ -37,7 +37,8 @@ const section = () => location.hash.split(/[/?]/)[1] || "cluster";
 const roleAndActors = () => [cluster.role, ...cluster.actors.map((actor) => actor.name)].join();
 
 function signOut() {
-  token.set("");
+  // The storage also has the commands that this user has sent.
+  sessionStorage.clear();
   location.reload();
 }
 

@@ -2,9 +2,9 @@
 
 /** @import { Child } from "./dom.js" */
 /** @import { Place } from "./answers" */
-import { poll, refresh, relativeUrl } from "./api.js";
+import { poll, relativeUrl } from "./api.js";
 import { html, identified, update } from "./dom.js";
-import { every, may } from "./state.js";
+import { every } from "./state.js";
 
 /** @param {number} value */
 export const count = (value) => Math.round(value).toLocaleString("en");
@@ -71,14 +71,18 @@ export function quoted(text) {
 }
 
 /**
+ * Returns whether a text has spaces or other characters that a reader would miss.
+ * @param {string} text
+ */
+export const hasHiddenParts = (text) => /^ | $| {2}/.test(text) || text.search(INVISIBLE) >= 0;
+
+/**
  * Shows a key. It is quoted if it could be taken for another one.
  * @param {string} key
  * @returns {HTMLElement}
  */
 export function keyText(key) {
-  const hasHiddenSpaces = key.startsWith(" ") || key.endsWith(" ") || key.includes("  ");
-  const isAmbiguous =
-    key === "" || key.startsWith('"') || hasHiddenSpaces || key.search(INVISIBLE) >= 0;
+  const isAmbiguous = key === "" || key.startsWith('"') || hasHiddenParts(key);
   return html("code", { class: "key" }, clip(isAmbiguous ? quoted(key) : key, 200));
 }
 
@@ -182,6 +186,21 @@ export function following(signal, render) {
 }
 
 /**
+ * Repeats a request until the view's filters have stayed the same during it.
+ * @template T
+ * @param {() => Promise<T>} load
+ * @returns {Promise<T>}
+ */
+export async function forPresentFilters(load) {
+  while (true) {
+    const filters = location.hash;
+    const answer = load();
+    await Promise.allSettled([answer]);
+    if (location.hash === filters) return answer;
+  }
+}
+
+/**
  * Returns an element that polls for its content. After a failure it keeps the last one.
  * @template T
  * @param {AbortSignal} signal
@@ -195,13 +214,15 @@ export function live(signal, pause, load, render) {
   // When a filter changes, the last answer is drawn again without a new request.
   let draw = () => update(content);
   addEventListener("filter", () => draw(), { signal });
+  let hasContent = false;
   poll(signal, every(pause), async () => {
     try {
-      const value = await load();
+      const value = await forPresentFilters(load);
       draw = () => update(content, render(value));
+      hasContent = true;
       update(error);
     } catch (reason) {
-      update(error, failure(reason));
+      update(error, failure(reason), hasContent && note("What follows is an earlier answer."));
     }
     draw();
   });
@@ -220,14 +241,22 @@ function filterControl(name, choices) {
     );
     return html("select", {}, options);
   }
-  if (name !== "key") return html("input");
+  return name === "key" ? textArea({}) : html("input");
+}
 
-  // A key may have line breaks, which an `input` would hide. Only Shift+Enter types one.
-  /** @param {KeyboardEvent} event */
-  const onkeydown = (event) => {
-    if (event.key === "Enter" && !event.shiftKey) event.preventDefault();
+/**
+ * Returns a field for a text that may have line breaks, which an `input` would hide. Only Shift+Enter
+ * types one. Enter sends the field's form, as it does in an `input`.
+ * @param {Record<string, string>} attributes
+ */
+export function textArea(attributes) {
+  const area = html("textarea", { rows: 1, ...attributes });
+  area.onkeydown = (event) => {
+    if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+    event.preventDefault();
+    if (!event.repeat) area.form?.requestSubmit();
   };
-  return html("textarea", { rows: 1, onkeydown });
+  return area;
 }
 
 /**
@@ -260,61 +289,4 @@ export function filter({ parameters }, name, label, choices) {
 export function isFound(place, texts) {
   const wanted = (place.parameters.get("find") ?? "").trim().toLowerCase();
   return texts.join(" ").toLowerCase().includes(wanted);
-}
-
-/**
- * Returns an operator's button, which says what it will do and asks first. Returns `false` if the
- * user is no operator.
- * @param {string} label
- * @param {string} effect
- * @param {(reason: string) => Promise<unknown>} act
- * @param {{needsReason?: boolean}} options
- * @returns {HTMLElement | false}
- */
-export function verb(label, effect, act, { needsReason } = {}) {
-  if (!may("operate")) return false;
-  const onclick = () => askToConfirm(label, effect, act, needsReason);
-  return identified(`${label}: ${effect}`, html("button", { onclick }, label));
-}
-
-/**
- * Opens a dialog, and acts if the user confirms. After a failure the dialog stays open.
- * @param {string} label
- * @param {string} effect
- * @param {(reason: string) => Promise<unknown>} act
- * @param {boolean} [needsReason]
- */
-function askToConfirm(label, effect, act, needsReason) {
-  const dialog = html("dialog", { "aria-label": label });
-  const reason = html("input", { required: true });
-  const status = html("div");
-  const back = html("button", { type: "button", onclick: () => dialog.close() }, "Go back");
-  const confirm = html("button", { class: "primary" }, label);
-  /** @param {Event} event */
-  const onsubmit = async (event) => {
-    event.preventDefault();
-    confirm.disabled = true;
-    try {
-      await act(reason.value);
-      dialog.close();
-    } catch (error) {
-      update(status, failure(error));
-    }
-    confirm.disabled = false;
-    refresh();
-  };
-
-  const form = html(
-    "form",
-    { class: "stack", onsubmit },
-    html("h2", {}, `${label}?`),
-    html("p", {}, effect),
-    needsReason && html("label", {}, "Reason, for the log", reason),
-    status,
-    row(back, confirm),
-  );
-  dialog.append(form);
-  dialog.onclose = () => dialog.remove();
-  document.body.append(dialog);
-  dialog.showModal();
 }

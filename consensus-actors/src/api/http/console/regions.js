@@ -1,7 +1,8 @@
 // The regions of a family: a map of their spans by node, and a list.
 
 /** @import { Place, Region, Regions } from "./answers" */
-import { post, request } from "./api.js";
+import { Problem, post, request } from "./api.js";
+import { verb } from "./dialog.js";
 import { html, svg } from "./dom.js";
 import {
   badge,
@@ -20,7 +21,6 @@ import {
   quoted,
   row,
   table,
-  verb,
 } from "./parts.js";
 
 const ROWS_MAX = 50;
@@ -226,6 +226,26 @@ export function regionMap(family, place) {
 }
 
 /**
+ * Begins a split or a merge, and returns its result once it is done. Until then the node answers 202.
+ * @param {string[]} path
+ * @param {(text: string) => void} showProgress
+ */
+async function handOver(path, showProgress) {
+  let state = await post(path);
+  while (!state.done) {
+    showProgress(`Under way: ${state.effect}`);
+    try {
+      state = await post(path, { id: JSON.stringify(state.id) });
+    } catch (error) {
+      // This request has changed nothing, but the first one has.
+      if (error instanceof Problem) error.outcome = "unknown";
+      throw error;
+    }
+  }
+  return `Done: ${state.effect}`;
+}
+
+/**
  * Shows one region, with the buttons that split and merge it.
  * @param {string} name
  * @param {Place} place
@@ -238,10 +258,12 @@ export function regionCard(name, place) {
     const split = verb(
       "Split region",
       `The upper half of ${name} moves to a new region. The two stay apart until you merge them.`,
-      () => post([...path, "split"]),
+      (_, showProgress) => handOver([...path, "split"], showProgress),
     );
-    const merge = verb("Merge region", `All keys of ${name} move to the region before it.`, () =>
-      post([...path, "merge"]),
+    const merge = verb(
+      "Merge region",
+      `All keys of ${name} move to the region before it.`,
+      (_, showProgress) => handOver([...path, "merge"], showProgress),
     );
     const hasRegionBefore = Boolean(region.span?.start);
     return [

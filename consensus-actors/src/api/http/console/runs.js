@@ -1,7 +1,8 @@
 // The tab that lists the runs of a workflow, and shows one of them.
 
-/** @import { Actor, Place, Run, RunSummary } from "./answers" */
+/** @import { Actor, EndedChildren, Place, Run, RunName, RunSummary } from "./answers" */
 import { inUrlOrForm, post, refresh, request } from "./api.js";
+import { verb } from "./dialog.js";
 import { html } from "./dom.js";
 import { callPath } from "./forms.js";
 import {
@@ -19,11 +20,15 @@ import {
   row,
   table,
   time,
-  verb,
 } from "./parts.js";
+import { RUN_ORDERS, refusalIn } from "./replies.js";
+import { may } from "./state.js";
 
 /** The runs on a page. */
 const PAGE_RUNS = 50;
+
+/** A node describes so many children of an operation. */
+const CHILDREN_MAX = 100;
 
 /** @type {Record<string, string>} */
 const TONES = {
@@ -52,14 +57,16 @@ function runList(actor, place) {
   const load = () => {
     const status = place.parameters.get("status");
     const after = place.parameters.get("after");
-    /** @type {Record<string, string>} */
-    const query = { limit: String(PAGE_RUNS), key_prefix: place.parameters.get("prefix") ?? "" };
+    const prefix = place.parameters.get("prefix") ?? "";
+    const paging = { limit: String(PAGE_RUNS), ...(after !== null && { after }) };
+    const family = ["v1", "groups", actor.name];
+    if (status === null) {
+      return request([...family, "scan", "summary"], inUrlOrForm({ ...paging, prefix }));
+    }
     // The index of versions has exactly the unfinished runs.
-    const index = status === null ? "version" : "status";
-    if (status !== null) query.equal = status;
-    if (after !== null) query.after = after;
-    const path = ["v1", "groups", actor.name, "indexes", index, "scan", "summary"];
-    return request(path, inUrlOrForm(query));
+    const index = status === "unfinished" ? "version" : "status";
+    const query = { ...paging, key_prefix: prefix, ...(index === "status" && { equal: status }) };
+    return request([...family, "indexes", index, "scan", "summary"], inUrlOrForm(query));
   };
   /** @param {{keys: string[], replies: RunSummary[], next: string | null}} page */
   const render = ({ keys, replies, next }) => {
@@ -80,7 +87,7 @@ function runList(actor, place) {
   };
   const statuses = Object.fromEntries(Object.keys(TONES).map((status) => [status, status]));
   const filters = row(
-    filter(place, "status", "Status", { "": "not ended", ...statuses }),
+    filter(place, "status", "Status", { "": "any", unfinished: "not ended", ...statuses }),
     filter(place, "prefix", "Key begins with"),
   );
   filters.oninput = refresh;
@@ -88,38 +95,92 @@ function runList(actor, place) {
 }
 
 /**
- * Returns the operator's buttons for a run that has not ended.
+ * Returns the buttons for what a run can be told now.
  * @param {Actor} actor
  * @param {string} key
  * @param {Run} run
  */
-function runButtons(actor, key, { summary, is_cancel_requested }) {
-  /**
-   * @param {string} label
-   * @param {string} command
-   * @param {string} effect
-   */
-  const button = (label, command, effect) =>
-    verb(label, `The run ${quoted(key)} ${effect}`, async () => {
+function runButtons(actor, key, { summary: { status, ended_at }, is_cancel_requested }) {
+  /** @param {string} command */
+  const button = (command) => {
+    const [label, effect] = RUN_ORDERS[command];
+    const act = async () => {
       const { reply } = await post(callPath(actor, key, "commands", command));
-      if (reply.Err === "needs_force" || reply.Err === "keys_may_have_expired") {
-        const advice = `Check its receiver, and then use "workflow ${command} --force".`;
-        throw new Error(`An operation might take effect twice. ${advice}`);
-      }
-      if (reply.Err === "cancelled_while_held") {
-        const advice = 'Use "workflow cancel --now" if the old run was cancelled too.';
-        throw new Error(`The run would go on first. ${advice} Otherwise add "--force" to release.`);
-      }
-      if (reply.Err) throw new Error(`The run has refused that: ${reply.Err}.`);
-      if (reply.Ok === "ignored") throw new Error("The run has already ended.");
-    });
-  const hasFailed = summary.status === "stuck" || summary.status === "retrying";
-  return row(
-    hasFailed && button("Retry run", "retry", "repeats its open operations now."),
-    summary.status === "held" &&
-      button("Release run", "release", "goes on, and repeats what it did after the backup."),
-    !is_cancel_requested && button("Cancel run", "cancel", "is asked to clean up and end."),
-    button("Abandon run", "abandon", "ends at once and for good, without any clean-up."),
+      const refusal = refusalIn(reply, true);
+      if (refusal !== null) throw new Error(refusal);
+    };
+    const role = command === "cancel" ? "write" : "operate";
+    return verb(label, `The run ${quoted(key)} ${effect}`, act, { role });
+  };
+  const isOpen = ended_at === null;
+  const isStarted = isOpen && status !== "unstarted";
+  const isPossible = {
+    retry: ["stuck", "retrying", "failed"].includes(status),
+    release: status === "held",
+    pause: isStarted && !["paused", "held"].includes(status),
+    resume: status === "paused",
+    cancel: isStarted && !is_cancel_requested,
+    abandon: isOpen,
+  };
+  const buttons = Object.entries(isPossible).map(([command, is]) => is && button(command));
+  const toCalls = link("Send a signal or a question", ["actors", actor.name, "calls"], { key });
+  return row(buttons, isOpen && may("write") && toCalls);
+}
+
+/** @param {RunName} name */
+const runLink = ({ workflow, key }) => link(keyText(key), ["actors", workflow, "runs"], { key });
+
+/**
+ * Returns the table of the children that a run waits for, or has waited for.
+ * @param {Run} run
+ */
+function childrenCard({ open_children, history }) {
+  const ended = history.filter(({ kind, outcome }) => kind === "children" && outcome === "done");
+  const children = [
+    ...open_children.map((child) => ({ ...child, status: "open", value: null })),
+    ...ended.flatMap(({ value }) => {
+      const { workflow, endings } = /** @type {EndedChildren} */ (value);
+      return endings.map((ending) => ({ workflow, ...ending }));
+    }),
+  ];
+  if (children.length === 0) return null;
+  const rows = children.map((child) => [
+    runLink(child),
+    child.workflow,
+    badge(child.status, TONES[child.status]),
+    child.value !== null && json(child.value),
+  ]);
+  const names = children.map(({ workflow, key }) => [workflow, key]);
+  return card(
+    "Children",
+    table(["Key", "Workflow", "Status", "Result"], rows, "", names),
+    children.length >= CHILDREN_MAX &&
+      note(
+        `Only ${CHILDREN_MAX} of each operation are shown, beginning with those that have not completed.`,
+      ),
+  );
+}
+
+/**
+ * Returns what a run is as a schedule, if it is one. Its progress names the last run that it has started.
+ * @param {string} key
+ * @param {Run} run
+ */
+function scheduleCard(key, run) {
+  const { cron, zone, input, next } = /** @type {any} */ (run.input) ?? {};
+  if (typeof cron !== "string" || typeof zone !== "string" || input === undefined) return null;
+  const last = /** @type {RunName | null} */ (run.progress);
+  const nextDate = run.summary.ended_at === null && next?.local;
+  return card(
+    "Schedule",
+    figures({ Cron: cron, Zone: zone, "Next date": nextDate || "none" }),
+    last &&
+      note(
+        "The last run is ",
+        runLink(last),
+        ". ",
+        link("All its runs", ["actors", last.workflow, "runs"], { prefix: `${key}@` }),
+      ),
   );
 }
 
@@ -143,7 +204,8 @@ function operationCards(run) {
     name,
     time(ended_at),
     badge(outcome),
-    value !== null && json(value),
+    // Children have a table of their own.
+    value !== null && kind !== "children" && json(value),
   ]);
   const signals = run.unread_signals.map(({ name, value }) => [name, json(value)]);
   const openHeads = ["Position", "Kind", "Name", "Since", "Until", "Failures", "Last error"];
@@ -176,10 +238,12 @@ function runDetails(actor, place, key) {
         Restarts: run.restarts,
       }),
       note("Input: ", json(run.input)),
+      run.progress !== null && note("Progress: ", json(run.progress)),
+      run.parent && note("Parent: ", runLink(run.parent)),
       summary.status === "completed" && note("Output: ", json(run.output)),
-      summary.ended_at === null && runButtons(actor, key, run),
+      runButtons(actor, key, run),
     );
-    return [overview, ...operationCards(run)];
+    return [overview, scheduleCard(key, run), childrenCard(run), ...operationCards(run)];
   };
   const back = link("All runs", ["actors", actor.name, "runs"]);
   return html("div", { class: "stack" }, back, live(place.signal, 1000, load, render));

@@ -2,6 +2,7 @@
 
 /** @import { Place, Saga, SagaRow, Step } from "./answers" */
 import { post, refresh, request } from "./api.js";
+import { verb } from "./dialog.js";
 import { html, svg } from "./dom.js";
 import {
   badge,
@@ -22,7 +23,6 @@ import {
   row,
   table,
   time,
-  verb,
 } from "./parts.js";
 import { cluster } from "./state.js";
 

@@ -2,6 +2,7 @@
 
 /** @import { Place, Transaction } from "./answers" */
 import { post, request } from "./api.js";
+import { verb } from "./dialog.js";
 import { html, identified } from "./dom.js";
 import {
   badge,
@@ -16,7 +17,6 @@ import {
   note,
   row,
   table,
-  verb,
 } from "./parts.js";
 
 const SHOWN_MAX = 30;
