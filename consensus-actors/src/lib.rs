@@ -78,6 +78,7 @@
 //! | `postgres` | the modules `transaction::postgres` and `saga::postgres`, for PostgreSQL |
 //! | `simulation` | the module `simulation`; enable it under `[dev-dependencies]` |
 //! | `workflows` | the module `workflow` |
+//! | `schedules` | that module, with `Schedule` and the rules of all time zones |
 //! | `disk` | families on disk |
 //! | `archive` | continuous backups; only the tool `consensus` needs it |
 //! | `opentelemetry` | traces that follow a call across nodes |

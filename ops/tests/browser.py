@@ -30,7 +30,7 @@ def confirm(page, name, reason=None, result=None):
     expect(dialog).to_have_count(0)
 
 
-def call(page, name, **arguments):
+def call(page, name, /, **arguments):
     """Returns the element with the reply."""
     form = page.get_by_role("form", name=name, exact=True)
     for label, value in arguments.items():

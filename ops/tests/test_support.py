@@ -60,8 +60,16 @@ class Support(BrowserCase):
         page.route("**/commands/deposit", lambda route: (route.fetch(), route.abort()), times=1)
         expect(call(page, "deposit", cents=7)).to_contain_text("It may have taken effect")
         page.reload()
-        expect(call(page, "deposit", cents=7)).to_contain_text("117This is the result of the call from")
-        self.assertEqual(node.query("balance", "bank/keys/ada"), 117)
+        answer = call(page, "deposit", cents=7)
+        button(page, "Finish that call").click()
+        expect(answer).to_have_text("117")
+
+        # A new intention looks like a call whose answer was lost.
+        page.route("**/commands/deposit", lambda route: (route.fetch(), route.abort()), times=1)
+        expect(call(page, "deposit", cents=1)).to_contain_text("It may have taken effect")
+        answer = call(page, "deposit", cents=1)
+        button(page, "Send as a new call").click()
+        expect(answer).to_have_text("119")
 
     def test_an_answer_belongs_to_its_question(self):
         _, page = self.open_bank()
@@ -79,6 +87,14 @@ class Support(BrowserCase):
 
         expect(call(page, "withdraw", cents=500).get_by_role("alert")).to_contain_text('Refused: {"Short"')
         self.look(page, "answers")
+
+        held = hold(page, "**/commands/withdraw")
+        call(page, "withdraw", cents=600)
+        slow = await_request(page, held)
+        follow(page, "ada")
+        expect(page.get_by_text("Calls go to ada")).to_be_visible()
+        slow.continue_()
+        expect(page.get_by_role("dialog")).to_contain_text(re.compile("for bob.*Refused"))
 
     def test_a_split_shows_its_progress_and_its_result(self):
         node, page = self.open_bank(sharding="hash", groups=1)
@@ -98,7 +114,8 @@ class Support(BrowserCase):
         node = self.start_billing()
         page = self.open(f"http://{node.http}/console#/actors/refunds/calls?key=back")
         starting = form(page, "start")
-        starting.get_by_label("invoice").fill("fee\n")
+        starting.get_by_label("invoice").fill("fee")
+        starting.get_by_label("invoice").press("Shift+Enter")
         expect(starting).to_contain_text(r'This is sent as "fee\n"')
         expect(call(page, "start", invoice="fee", cents=-1)).to_contain_text("at `cents`")
         starting.get_by_label("cents").fill("400")
@@ -116,13 +133,19 @@ class Support(BrowserCase):
         self.assertEqual(node.cli("workflow", "wait", "refunds", "back"), "true\n")
         self.look(page, "run-calls")
         page.get_by_label("The key to call").fill("mistyped")
-        expect(call(page, "signal").get_by_role("alert")).to_contain_text("There is no run with this key")
+        expect(call(page, "signal").get_by_role("alert")).to_contain_text("but this is stored")
+        button(form(page, "abandon"), "Send").click()
+        button(page, "Abandon run").click()
+        expect(form(page, "abandon").locator("output")).to_contain_text("accepted")
+        self.assertIsNone(node.query("summary", "refunds/keys/mistyped"))
 
         follow(page, "refunds")
         page.get_by_label("Key begins with").fill("ba")
         expect(page.get_by_role("row")).to_have_text([re.compile("Key"), re.compile("backcompleted")])
         follow(page, "back", "refund:back")
         expect(page.get_by_text("Parent: back")).to_be_visible()
+        hold(page, "**/queries/describe")
+        expect(page.get_by_role("alert")).to_contain_text("This may be out of date")
 
     def test_schedules_and_paused_runs_are_shown(self):
         node = self.start_billing()
@@ -150,7 +173,7 @@ class Support(BrowserCase):
         for text in "1 of 1 nodes ready", "No backup is known.":
             expect(page.get_by_text(text)).to_be_in_viewport()
         follow(page, "Actors", "refunds", "Calls")
-        expect(page.locator("form.commands h2")).to_have_text(["start", "signal", "cancel", "ask"])
+        expect(page.locator("form.commands h2")).to_have_text(["start", "signal", "cancel"])
 
     def test_tables_show_their_totals_logs_and_lag(self):
         [node] = start(self.cluster(1, program="ledger"))
@@ -160,6 +183,7 @@ class Support(BrowserCase):
         form(page, "open").get_by_label("currency").select_option("Eur")
         for name in "ada", "bob":
             expect(call(page, "open", name=name)).to_contain_text("Ok")
+        expect(page.get_by_role("alert")).to_have_count(0)
         cursor = node.get("/v1/groups/ledger.accounts/changes/summary?wait=10s")["next"]
         node.get("/tenants/acme/transfers/t-1", {"from": "ada", "to": "bob", "cents": 30}, method="PUT")
 

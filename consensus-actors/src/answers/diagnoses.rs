@@ -181,7 +181,7 @@ pub(crate) struct IndexRow {
     pub(crate) r#type: String,
     pub(crate) doc: String,
     /// Whether it is a total, which has sums instead of keys.
-    #[serde(skip_serializing_if = "crate::is_default")]
+    #[serde(skip_serializing_if = "consensus_core::is_default")]
     pub(crate) total: bool,
 }
 

@@ -33,14 +33,15 @@ pub(crate) fn check(
 pub(super) fn judge(key: &Key, old: Option<&str>, new: Option<&str>) -> (Verdict, String) {
     const UNTIL_UPDATED: &str =
         "a run that gets it is stuck while a node of the earlier release leads";
+    const OMITTED: &str =
+        "`#[serde(default, skip_serializing_if = \"consensus_actors::is_default\")]`";
     let plain = |text: &'_ str| text.strip_suffix(OPTIONAL).unwrap_or(text).to_owned();
     let (verdict, why) = match (key, old, new) {
         (Key::Field(..), None, Some(new)) if !new.ends_with(OPTIONAL) => {
-            (Verdict::Unsafe, "stored runs do not have it: mark it `#[serde(default)]`".to_owned())
+            (Verdict::Unsafe, format!("stored runs do not have it: mark it {OMITTED}"))
         }
         (Key::Field(..), None, _) => {
-            let omitted = "`#[serde(default, skip_serializing_if = \"consensus_actors::is_default\")]`";
-            (Verdict::SafeIf, format!("it has {omitted}; {UNTIL_UPDATED}"))
+                        (Verdict::SafeIf, format!("it has {OMITTED}; {UNTIL_UPDATED}"))
         }
         (Key::Argument(..), None, _) => {
             let why = "the function receives it only where `flow.version()` is new, or in a `select`";

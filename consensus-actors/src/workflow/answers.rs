@@ -5,7 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::limits::{ANSWER_BYTES_MAX, ANSWERS_MAX, OPEN_QUESTIONS_MAX};
+use super::{
+    commands::{Receipt, Reply},
+    limits::{ANSWER_BYTES_MAX, ANSWERS_MAX, OPEN_QUESTIONS_MAX},
+    record::{Record, RunCx},
+};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Answers {
@@ -34,8 +38,17 @@ pub(super) enum QuestionStatus {
     Unknown,
 }
 
+impl Record {
+    pub(super) fn on_ask(&mut self, name: String, value: &[u8], cx: &mut dyn RunCx) -> Reply {
+        let question = cx.draw_number();
+        self.on_signal(name.clone(), signal_of_question(value, question), cx)?;
+        self.answers.get_or_insert_default().add_question(question, name);
+        Ok(Receipt::Asked(question))
+    }
+}
+
 /// Returns the signal that stands for a question: the pair of its value and its number.
-pub(super) fn signal_of_question(value: &[u8], question: u64) -> Bytes {
+fn signal_of_question(value: &[u8], question: u64) -> Bytes {
     let mut pair = Vec::new();
     rmp::encode::write_array_len(&mut pair, 2).expect("a vector has room");
     pair.extend_from_slice(value);
@@ -44,7 +57,7 @@ pub(super) fn signal_of_question(value: &[u8], question: u64) -> Bytes {
 }
 
 impl Answers {
-    pub(super) fn add_question(&mut self, question: u64, name: String) {
+    fn add_question(&mut self, question: u64, name: String) {
         // A function may receive questions that it never answers.
         if self.open.len() >= OPEN_QUESTIONS_MAX {
             self.open.pop_first();

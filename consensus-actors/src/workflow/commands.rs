@@ -217,8 +217,8 @@ pub enum Refusal {
     NotUnderWay,
     /// The failed run is a child.
     #[error(
-        "the run's parent knows that it has failed; retry the parent, which retries its failed \
-         children, or add `--force` to run the child alone"
+        "the run's parent knows that it has failed; if the parent has failed too, retry that, and \
+         otherwise add `--force` to run the child alone"
     )]
     ParentHasEnding,
     /// The failed run has carried out further operations after the one that has failed, or was cancelled.

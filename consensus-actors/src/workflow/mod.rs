@@ -53,6 +53,7 @@ mod answers;
 mod brood;
 mod commands;
 mod history;
+mod pause;
 mod record;
 mod reopen;
 mod restored;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use super::{
-    answers::{Answers, signal_of_question},
+    answers::Answers,
     brood::{self, Brood, Parent},
     commands::{Command, Next, Receipt, Refusal, Reply, Report, Said},
     history::{
@@ -19,8 +19,8 @@ use super::{
         LastOperations, Outcome, Planned, Stage, Task,
     },
     limits::{
-        CONCURRENT_STEPS_MAX, INTERRUPTIONS_MAX, REPEATED_WORK_AGE_MAX, RESULT_BYTES_MAX,
-        SUPPLIED_BYTES_MAX, TIME_LEAD_MAX, VALUE_BYTES_MAX,
+        CONCURRENT_STEPS_MAX, INTERRUPTIONS_MAX, RESULT_BYTES_MAX, SUPPLIED_BYTES_MAX,
+        TIME_LEAD_MAX, VALUE_BYTES_MAX,
     },
     progress::EncodedProgress,
     signals::Signals,
@@ -232,13 +232,8 @@ impl Record {
             }
             Command::Wake {} => Receipt::Unchanged,
             Command::Ask { name, value } => self.on_ask(name, &value, cx)?,
-            Command::Pause {} => self.set_paused(true),
-            Command::Resume {} => {
-                if self.is_paused {
-                    self.park_old_steps(cx.now());
-                }
-                self.set_paused(false)
-            }
+            Command::Pause {} => self.on_pause(),
+            Command::Resume {} => self.on_resume(cx.now()),
             Command::ChildEnded { wait, member, ending } => {
                 if let Some(brood) = &mut self.brood {
                     brood.on_ended(wait, member, ending);
@@ -278,41 +273,12 @@ impl Record {
         Ok(receipt)
     }
 
-    fn on_signal(&mut self, name: String, value: Bytes, cx: &mut dyn RunCx) -> Reply {
+    pub(super) fn on_signal(&mut self, name: String, value: Bytes, cx: &mut dyn RunCx) -> Reply {
         let is_awaited = self.awaited_signals().contains(&name);
         if is_awaited || !WorkflowBug::EarlySignalLost.is_back() {
             self.signals.add(name, value, is_awaited, cx)?;
         }
         Ok(Receipt::Accepted)
-    }
-
-    fn on_ask(&mut self, name: String, value: &[u8], cx: &mut dyn RunCx) -> Reply {
-        let question = cx.draw_number();
-        self.on_signal(name.clone(), signal_of_question(value, question), cx)?;
-        self.answers.get_or_insert_default().add_question(question, name);
-        Ok(Receipt::Asked(question))
-    }
-
-    fn set_paused(&mut self, is_paused: bool) -> Receipt {
-        let was_paused = std::mem::replace(&mut self.is_paused, is_paused);
-        if was_paused == is_paused { Receipt::Unchanged } else { Receipt::Accepted }
-    }
-
-    /// Stops the steps that an earlier attempt may have carried out so long ago that their receivers
-    /// have forgotten the key.
-    fn park_old_steps(&mut self, now: WallTime) {
-        for task in &mut self.tasks {
-            let kind = task.position.map(|at| self.history.entries[at].operation.kind);
-            let Attempts { failures, interruptions, supplied_result, .. } = &task.attempts;
-            let would_repeat = (*failures > 0 || *interruptions > 0) && supplied_result.is_none();
-            let is_old = now.since(task.since) >= REPEATED_WORK_AGE_MAX;
-            if kind == Some(Kind::Step) && would_repeat && is_old {
-                let error = "the step may have taken effect over 18 hours ago, so its idempotency key \
-                             may have expired; check its receiver, and then use `workflow retry --force` \
-                             or `workflow skip`";
-                set_stuck(task, error.to_owned(), Stage::Parked { needs_force: true });
-            }
-        }
     }
 
     fn on_cancel(&mut self) -> Receipt {
@@ -565,7 +531,7 @@ impl Record {
         last_operations: Option<LastOperations>,
         cx: &mut dyn RunCx,
     ) {
-        // Only an abandoned run has open children. Nobody else would tell them to stop.
+        // Only an abandoned run has open children. They would otherwise go on for no parent.
         if let Some(mut brood) = self.brood.take() {
             brood.cancel(cx);
         }
@@ -746,7 +712,7 @@ impl Record {
     }
 }
 
-fn set_stuck(task: &mut Task, error: String, stage: Stage) {
+pub(super) fn set_stuck(task: &mut Task, error: String, stage: Stage) {
     task.attempts.times_stuck = task.attempts.times_stuck.saturating_add(1);
     task.attempts.failing_since = None;
     task.error = Some(error);

@@ -1,6 +1,6 @@
 //! A workflow that starts a run of another one at each date of a cron expression.
 
-use consensus_core::WallTime;
+use consensus_core::{WallTime, is_default};
 use croner::{
     Cron,
     parser::{CronParser, FixedTimeRule, Year},
@@ -23,7 +23,6 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
-    is_default,
     node::Node,
     replicated::family::Family,
     schema::deterministic::{Deterministic, SeenTypes},
@@ -96,8 +95,15 @@ impl<W: Workflow + Clone> Schedule<W> {
     /// Creates a schedule. `cron` has five fields, or six with the seconds first. `zone` is a name such
     /// as `Europe/Berlin` or `UTC`. `start` refuses a schedule in which either is invalid.
     pub fn cron(cron: impl Into<String>, zone: impl Into<String>, input: W) -> Self {
-        let (cron, zone) = (cron.into(), zone.into());
-        Self { cron, zone, input, every_date: false, overlapping: false, next: None, change: None }
+        Self {
+            cron: cron.into(),
+            zone: zone.into(),
+            input,
+            every_date: false,
+            overlapping: false,
+            next: None,
+            change: None,
+        }
     }
 
     /// Starts a run for each missed date, in their order.
@@ -145,11 +151,9 @@ impl<W: Workflow + Clone> Schedule<W> {
         flow: &mut Flow,
         runs: &Family<Run<W>>,
     ) -> Result<(), Stop> {
-        let child = [(format!("{}@{}", flow.key(), date.local), self.input.clone())];
-        flow.show(&RunName {
-            workflow: Runs::of_family(runs).name().to_owned(),
-            key: child[0].0.clone(),
-        });
+        let key = format!("{}@{}", flow.key(), date.local);
+        let child = [(key.clone(), self.input.clone())];
+        flow.show(&RunName { workflow: Runs::of_family(runs).name().to_owned(), key });
         let bond = Bond::Schedule { waits: !self.overlapping };
         // The end of a schedule must not stop the work of a date halfway.
         flow.uncancellable(async |flow| flow.launch("date", runs, &child, bond).await).await?;
@@ -227,7 +231,8 @@ impl Calendar {
             ))
         })?;
         // The machines may have other rules, each its own.
-        let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
+        let known = TimeZoneDatabase::bundled().get(zone).ok().filter(|zone| !zone.is_unknown());
+        let zone = known.ok_or_else(|| {
             invalid(format!(
                 "{zone:?} is no time zone; use a name such as \"Europe/Berlin\" or \"UTC\""
             ))

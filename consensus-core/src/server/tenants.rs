@@ -13,8 +13,9 @@ use twox_hash::XxHash3_64;
 use super::Limits;
 use crate::base::time::Time;
 
-/// For so long a start counts towards a rate.
-const RATE_WINDOW: Duration = Duration::from_secs(1);
+/// For so long a start counts towards a rate. An attempt first reads its run, which may take longer in
+/// one second than in the next. Without the margin, two bursts could then fall into the same second.
+const RATE_WINDOW: Duration = Duration::from_millis(1_100);
 
 /// A tenant may run so many tickets for each place that it leaves free. Without free places, its
 /// hanging steps would block all other tenants.
@@ -196,7 +197,7 @@ mod tests {
         assert_eq!([fill("a/1"), fill("b/1"), fill("c/1")], [8, 1, 0]);
     }
 
-    // Goal: a tenant at its limits holds up no other one, and each start counts for one second.
+    // Goal: a tenant at its limits holds up no other one, and each start counts for its window.
     #[test]
     fn limits_hold_for_all_and_for_each_tenant() {
         let tenant = |key: &str| Tenant::of_key(key.as_bytes());
@@ -211,8 +212,8 @@ mod tests {
         (0..2).for_each(|_| turns.finish(tenant("a/")));
         assert_eq!(start_all(&mut turns, 500), "a");
         (0..2).for_each(|_| turns.push(tenant("b/"), "b"));
-        assert_eq!(start_all(&mut turns, 999), "b");
+        assert_eq!(start_all(&mut turns, 1_099), "b");
         assert_eq!(turns.next_room_at(), Some(Time::ZERO + RATE_WINDOW));
-        assert_eq!(start_all(&mut turns, 1_000), "ab");
+        assert_eq!(start_all(&mut turns, 1_100), "ab");
     }
 }

@@ -45,10 +45,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Gives each noted state its own revision in the feed. Its effects must be stored by now.
     pub(super) fn record_changes(&mut self) {
         while let Some(key) = self.tables.logs.next_unrecorded() {
-            if self.bugs.has(Mutant::ChangeUnrecorded) && self.tables.logs.lists(key.as_bytes()) {
-                continue;
-            }
-            if self.machine.contains(&key) {
+            let is_skipped =
+                self.bugs.has(Mutant::ChangeUnrecorded) && self.tables.logs.lists(key.as_bytes());
+            if self.machine.contains(&key) && !is_skipped {
                 let revision = self.tables.effects.next_revision();
                 self.tables.logs.record_state(key.as_bytes(), Some(revision));
             }

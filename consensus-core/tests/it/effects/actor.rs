@@ -71,7 +71,6 @@ impl StateMachine for Actor {
         outbox: Some(Limit { items: OUTBOX, bytes: 1 << 20 }),
         is_deletable: true,
         is_keyed: true,
-        has_log: true,
         commands: &["Run"],
         internal: &[],
         ..Options::NONE
@@ -135,5 +134,27 @@ impl Actor {
             Step::Panic => std::panic::resume_unwind(Box::new(())),
         }
         Ok(())
+    }
+}
+
+/// The same state with a log.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Logged(Actor);
+
+impl StateMachine for Logged {
+    type Command = Command;
+    type Reply = <Actor as StateMachine>::Reply;
+    type Query = Query;
+    type Answer = Vec<u64>;
+
+    const INTERFACE: Interface = Actor::INTERFACE;
+    const EFFECTS: Options = Options { has_log: true, ..Actor::EFFECTS };
+
+    fn apply(&mut self, cx: &mut Cx, command: Command) -> Self::Reply {
+        self.0.apply(cx, command)
+    }
+
+    fn answer(&self, query: Query) -> Vec<u64> {
+        self.0.answer(query)
     }
 }

@@ -86,6 +86,8 @@ function keysCard(actor, place) {
  * @param {Place} place
  */
 function callsTab(actor, place) {
+  // Partitions store nothing themselves, so they have no keys to list and no state.
+  const isPartition = actor.tables.length > 0;
   const forms = html("div", { class: "forms" });
   // Such a query serves Rust clients, and answers with bytes.
   /** @param {{name: string}} query */
@@ -95,14 +97,13 @@ function callsTab(actor, place) {
       forms.append(
         ...commands.map((command) => form(actor, place, "commands", command)),
         ...queries.filter(isForPeople).map((query) => form(actor, place, "queries", query)),
-        ...(actor.log ? [logCard(actor, place)] : []),
-        ...(may("operate") ? [stateCard(actor, place)] : []),
+        ...(actor.log && !isPartition ? [logCard(actor, place)] : []),
+        ...(may("operate") && !isPartition ? [stateCard(actor, place)] : []),
       ),
     (error) => forms.append(failure(error)),
   );
   if (!actor.keyed) return forms;
 
-  const isPartition = actor.tables.length > 0;
   const keyField = filter(place, "key", isPartition ? "The partition to call" : "The key to call");
   const target = note();
   const showTarget = () => {
@@ -116,7 +117,11 @@ function callsTab(actor, place) {
     dispatchEvent(new Event("key"));
   };
   const calls = html("div", { class: "stack" }, card(null, keyField, target), forms);
-  return html("div", { class: "sidebar" }, keysCard(actor, place), calls);
+  const tables = actor.tables.map(({ name }) => html("li", {}, link(name, ["actors", name])));
+  const side = isPartition
+    ? card("Tables", html("ul", { class: "keys" }, tables))
+    : keysCard(actor, place);
+  return html("div", { class: "sidebar" }, side, calls);
 }
 
 /**

@@ -169,6 +169,7 @@ export interface Schema {
   additionalProperties?: Schema;
   contentSchema?: Schema;
   minimum?: number;
+  minProperties?: number;
 }
 
 export interface OpenApi {

@@ -112,7 +112,11 @@ function parse(text) {
  */
 export async function request(path, options = {}) {
   const response = await send(path, options);
-  return parse(await response.text());
+  try {
+    return parse(await response.text());
+  } catch {
+    throw new Problem(0, { detail: "the answer is cut off, or is not from a node" });
+  }
 }
 
 /**

@@ -2,6 +2,7 @@
 
 /** @import { Child } from "./dom.js" */
 import { Problem, refresh, request } from "./api.js";
+import { tell } from "./dialog.js";
 import { html, update } from "./dom.js";
 import { badge, clip, failure, keyText, note, row, time } from "./parts.js";
 
@@ -29,44 +30,64 @@ export const lastSent = (path, body) =>
   JSON.parse(sessionStorage.getItem(storageKey(path, body)) ?? "null");
 
 /**
- * Sends a command, and returns its reply. While its outcome is unknown, a repeat has the same idempotency
- * key, and so cannot apply it twice.
+ * The commands that wait for their answers, by their keys in the storage. They outlast their view.
+ * @type {Map<string, Promise<any>>}
+ */
+const inFlight = new Map();
+
+/**
  * @param {string[]} path
  * @param {string} body
- * @param {(reply: unknown) => boolean} isRefusal
  */
-export async function sendCommand(path, body, isRefusal) {
-  /** @param {Sent} sent */
-  const remember = (sent) => sessionStorage.setItem(storageKey(path, body), JSON.stringify(sent));
+export const isInFlight = (path, body) => inFlight.has(storageKey(path, body));
+
+/**
+ * Sends a command, and returns its reply. If the same one is in flight, it returns the reply of that.
+ * @param {string[]} path
+ * @param {string} body
+ * @param {Sent | null} repeated an attempt with an unknown outcome, whose idempotency key it takes
+ * @param {(reply: unknown) => boolean} hasChangedNothing
+ */
+export function sendCommand(path, body, repeated, hasChangedNothing) {
+  const name = storageKey(path, body);
   const earlier = lastSent(path, body);
-  const isRepeat = earlier !== null && !earlier.isApplied;
   const idempotencyKey = crypto.getRandomValues(new BigUint64Array(2)).join("-");
-  const sent = isRepeat ? earlier : { idempotencyKey, time: Date.now(), isApplied: false };
-  /** Forgets an attempt that has changed nothing. An earlier success still counts. */
-  const forget = () => {
-    if (earlier?.isApplied) remember(earlier);
-    else sessionStorage.removeItem(storageKey(path, body));
+  const sent = repeated ?? { idempotencyKey, time: Date.now(), isApplied: false };
+  /** @param {Sent | null} last */
+  const remember = (last) =>
+    last ? sessionStorage.setItem(name, JSON.stringify(last)) : sessionStorage.removeItem(name);
+  const attempt = async () => {
+    remember(sent);
+    try {
+      const headers = { "Idempotency-Key": sent.idempotencyKey };
+      const { reply } = await request(path, { method: "POST", body, headers });
+      if (hasChangedNothing(reply)) remember(repeated ? null : earlier);
+      else remember({ ...sent, isApplied: true });
+      return reply;
+    } catch (error) {
+      const outcome = error instanceof Problem ? error.outcome : "unknown";
+      // That this attempt has changed nothing says nothing of an earlier one.
+      if (outcome === "not_applied") remember(earlier);
+      if (outcome === "applied") remember({ ...sent, isApplied: true });
+      throw error;
+    }
   };
-  remember(sent);
-  try {
-    const headers = { "Idempotency-Key": sent.idempotencyKey };
-    const { reply } = await request(path, { method: "POST", body, headers });
-    if (isRefusal(reply)) forget();
-    else remember({ ...sent, isApplied: true });
-    return { reply, firstSentAt: isRepeat ? sent.time : null };
-  } catch (error) {
-    // That a repeat has changed nothing says nothing of the first attempt.
-    if (error instanceof Problem && error.outcome === "not_applied" && !isRepeat) forget();
-    throw error;
-  } finally {
-    dispatchEvent(new Event("command"));
+  const announce = () => dispatchEvent(new Event("command"));
+  const finish = () => {
+    inFlight.delete(name);
+    announce();
     refresh();
-  }
+  };
+  const answer = inFlight.get(name) ?? attempt().finally(finish);
+  inFlight.set(name, answer);
+  announce();
+  return answer;
 }
 
 /**
  * Returns the place for the answers of one form. Each names its key, its arguments and its time. An answer
- * stays until the user asks again or chooses another key, but never goes before it has arrived.
+ * stays until the user asks again or chooses another key, but never goes before it has arrived. That of a
+ * command appears in a dialog if the user has left the view meanwhile.
  * @param {AbortSignal} signal
  * @param {boolean} isRead whether a later command makes an answer outdated
  */
@@ -113,6 +134,7 @@ export function answerList(signal, isRead) {
     element.append(answer);
     update(output, await ask().catch(failure));
     waiting.delete(question);
+    if (signal.aborted && !isRead) tell("An earlier call has ended", answer);
   };
 
   /** @param {unknown} error why no call was made */

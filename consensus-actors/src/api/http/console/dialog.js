@@ -34,7 +34,7 @@ addEventListener(
  */
 export function verb(label, effect, act, { needsReason, role = "operate" } = {}) {
   if (!may(role)) return false;
-  const onclick = () => askToConfirm(label, effect, act, needsReason);
+  const onclick = () => askToConfirm(label, effect, act, { needsReason });
   return identified(`${label}: ${effect}`, html("button", { onclick }, label));
 }
 
@@ -44,9 +44,9 @@ export function verb(label, effect, act, { needsReason, role = "operate" } = {})
  * @param {string} label
  * @param {string} effect
  * @param {Act} act
- * @param {boolean} [needsReason]
+ * @param {{needsReason?: boolean, otherChoice?: [string, () => unknown]}} options
  */
-export function askToConfirm(label, effect, act, needsReason) {
+export function askToConfirm(label, effect, act, { needsReason, otherChoice } = {}) {
   const dialog = html("dialog", { "aria-label": label });
   const open = () => {
     if (dialog.open) return;
@@ -81,12 +81,17 @@ export function askToConfirm(label, effect, act, needsReason) {
       const isUnknown = error instanceof Problem && error.outcome === "unknown";
       const advice = "It may have taken effect. Close this, and check before you repeat it.";
       update(status, failure(error), isUnknown && note(advice));
-      confirm.disabled = isUnknown;
+      confirm.disabled = error instanceof Problem && error.outcome !== "not_applied";
       open();
     }
     refresh();
   };
 
+  const choose = () => {
+    dialog.close();
+    otherChoice?.[1]();
+  };
+  const other = otherChoice && html("button", { type: "button", onclick: choose }, otherChoice[0]);
   const form = html(
     "form",
     { class: "stack", onsubmit },
@@ -94,9 +99,23 @@ export function askToConfirm(label, effect, act, needsReason) {
     html("p", {}, effect),
     needsReason && html("label", {}, "Reason, for the log", reason),
     status,
-    row(back, confirm),
+    row(back, other, confirm),
   );
   dialog.append(form);
   dialog.onclose = () => dialog.open || dialog.remove();
   open();
+}
+
+/**
+ * Shows something that the user must not miss.
+ * @param {string} title
+ * @param {HTMLElement} content
+ */
+export function tell(title, content) {
+  const dialog = html("dialog", { "aria-label": title });
+  dialog.onclose = () => dialog.remove();
+  const close = html("button", { onclick: () => dialog.close() }, "Close");
+  dialog.append(html("div", { class: "stack" }, html("h2", {}, title), content, close));
+  document.body.append(dialog);
+  dialog.showModal();
 }

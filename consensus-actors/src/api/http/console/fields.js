@@ -274,15 +274,19 @@ function withDefault(schema, name, context) {
  * @param {Schema} schema
  * @param {Context} context
  * @param {{name: string, type: string}[]} declared the order and the Rust types, if known
- * @returns {Field & {entries: () => string[][]}}
+ * @returns {Field & {entries: () => string[][], isImpossible: boolean}}
  */
-export function struct({ properties = {}, required = [] }, context, declared = []) {
+export function struct(
+  { properties = {}, required = [], minProperties = 0 },
+  context,
+  declared = [],
+) {
   /** @param {string} name */
   const position = (name) => declared.findIndex((argument) => argument.name === name);
   const names = Object.keys(properties).sort((a, b) => position(a) - position(b));
   const parts = names.map((name) => {
     const schema = properties[name];
-    const hasDefault = !required.includes(name) && !schema.anyOf;
+    const hasDefault = !required.includes(name) && (!schema.anyOf || minProperties > 0);
     const part = hasDefault ? withDefault(schema, name, context) : field(schema, name, context);
     return { name, ...part };
   });
@@ -297,5 +301,10 @@ export function struct({ properties = {}, required = [] }, context, declared = [
     const members = entries().map(([name, text]) => `${JSON.stringify(name)}:${text}`);
     return `{${members.join(",")}}`;
   };
-  return { element: html("div", { class: "fields" }, rows), entries, read };
+  return {
+    element: html("div", { class: "fields" }, rows),
+    entries,
+    read,
+    isImpossible: names.length < minProperties,
+  };
 }

@@ -1,15 +1,19 @@
 // The form of a command or a query, from the node's description of its types.
 
+/** @import { Sent } from "./calls.js" */
 /** @import { Child } from "./dom.js" */
 /** @import { Actor, Interface, OpenApi, Operation, Place, Schema } from "./answers" */
-import { request } from "./api.js";
-import { answerList, lastSent, sendCommand } from "./calls.js";
+import { request, sleep } from "./api.js";
+import { answerList, isInFlight, lastSent, sendCommand } from "./calls.js";
 import { askToConfirm } from "./dialog.js";
 import { html } from "./dom.js";
 import { struct } from "./fields.js";
 import { badge, card, failure, note, quoted, row, time } from "./parts.js";
 import { RUN_ORDERS, jsonBlock, refusalIn, replyBlock } from "./replies.js";
 import { may } from "./state.js";
+
+/** Groups keep idempotency keys for a day by default. This leaves room for shorter settings. */
+const REPEATABLE_FOR = 3_600_000;
 
 /** @typedef {"commands" | "queries"} Kind */
 
@@ -104,79 +108,86 @@ export function chosenKey(actor, place) {
 }
 
 /**
- * Waits until a run has answered a question.
+ * Waits until a run has answered a question. It pauses, since a browser has few connections.
  * @param {string[]} path
- * @param {AbortSignal} signal
  */
-async function awaitAnswer(path, signal) {
-  while (!signal.aborted) {
-    const body = await request(path, { query: { wait: "20s" } });
+async function awaitAnswer(path) {
+  while (true) {
+    const body = await request(path, { query: { wait: "1s" } });
     if ("answer" in body) return jsonBlock(body.answer);
+    await sleep(2000);
   }
-  return null;
 }
+
+/** @typedef {{actor: Actor, key: string, name: string, body: string}} Command */
+
+/** @param {Command} command */
+const pathOf = ({ actor, key, name }) => callPath(actor, key, "commands", name);
 
 /**
  * Sends a command, and returns what to show of it.
- * @param {Actor} actor
- * @param {string} key
- * @param {string} name
- * @param {string} body
- * @param {AbortSignal} signal
- * @returns {Promise<Child[]>}
+ * @param {Command} command
+ * @param {Sent | null} repeated
+ * @returns {Promise<Child | Child[]>}
  */
-async function commandResult(actor, key, name, body, signal) {
-  const path = callPath(actor, key, "commands", name);
-  /** @param {unknown} reply */
-  const isRefusal = (reply) => refusalIn(reply, actor.workflow) !== null;
-  let answered;
+async function commandResult(command, repeated) {
+  const { actor, key, body } = command;
+  let reply;
   try {
-    answered = await sendCommand(path, body, isRefusal);
+    reply = await sendCommand(
+      pathOf(command),
+      body,
+      repeated,
+      (reply) => refusalIn(reply, actor.workflow) !== null,
+    );
   } catch (error) {
-    const isUnknown = lastSent(path, body)?.isApplied === false;
-    const advice =
-      "It may have taken effect. Send it again unchanged to learn its result. It is applied at most once.";
+    const isUnknown = lastSent(pathOf(command), body)?.isApplied === false;
+    const advice = "It may have taken effect. Send it again unchanged to learn its result.";
     return [failure(error), isUnknown && note(advice)];
   }
-  const { reply, firstSentAt } = answered;
   const question = actor.workflow ? reply.Ok?.asked : undefined;
-  const result =
-    question === undefined
-      ? replyBlock(reply, actor.workflow)
-      : await awaitAnswer(callPath(actor, key, "answers", JSON.stringify(question)), signal);
-  return [
-    result,
-    firstSentAt !== null && note(`This is the result of the call from ${time(firstSentAt)}.`),
-  ];
+  if (question === undefined) return replyBlock(reply, actor.workflow);
+  return awaitAnswer(callPath(actor, key, "answers", JSON.stringify(question)));
 }
 
 /**
- * Returns the label and the text of the question that a command needs first, if it needs one.
- * @param {Actor} actor
- * @param {string} key
- * @param {string} name
- * @param {string} body
- * @returns {[string, string] | null}
+ * Sends a command at once, or after a question if it is an order to a run or may be a repeat by mistake.
+ * @param {Command} command
+ * @param {(repeated: Sent | null) => unknown} send
  */
-function questionBefore(actor, key, name, body) {
+function sendIfMeant(command, send) {
+  const { actor, key, name, body } = command;
+  const sendAsNew = async () => void send(null);
+  const earlier = lastSent(pathOf(command), body);
   if (actor.workflow && Object.hasOwn(RUN_ORDERS, name)) {
     const [label, effect] = RUN_ORDERS[name];
     const warning = JSON.parse(body).force
       ? " With force, an operation may take effect twice."
       : "";
-    return [label, `The run ${quoted(key)} ${effect}${warning}`];
+    return askToConfirm(label, `The run ${quoted(key)} ${effect}${warning}`, sendAsNew);
   }
-  const earlier = lastSent(callPath(actor, key, "commands", name), body);
-  if (!earlier?.isApplied) return null;
-  const forKey = actor.keyed ? ` for ${quoted(key)}` : "";
-  return [
-    "Send again",
-    `The same ${name}${forKey} was applied at ${time(earlier.time)}. This applies it once more.`,
-  ];
+  if (earlier === null || isInFlight(pathOf(command), body)) return sendAsNew();
+
+  const same = `The same ${name}${actor.keyed ? ` for ${quoted(key)}` : ""}`;
+  if (earlier.isApplied) {
+    const text = `${same} was applied at ${time(earlier.time)}. This applies it once more.`;
+    return askToConfirm("Send again", text, sendAsNew);
+  }
+  const mayBeForgotten =
+    actor.protocol === "eventual" || Date.now() - earlier.time > REPEATABLE_FOR;
+  const promise = mayBeForgotten
+    ? "A node may not know that call, and then applies it again. Check the state first."
+    : "Finishing it applies it at most once, and shows its result.";
+  const text = `${same} was sent at ${time(earlier.time)}, and may have taken effect. ${promise}`;
+  const finish = async () => void send(earlier);
+  return askToConfirm("Finish that call", text, finish, {
+    otherChoice: ["Send as a new call", sendAsNew],
+  });
 }
 
 /**
- * Returns a form that calls an operation, or only its signature if the user may not call it.
+ * Returns a form that calls an operation, or only its signature if the user may not call it, or nothing if
+ * nobody can.
  * @param {Actor} actor
  * @param {Place} place
  * @param {Kind} kind
@@ -201,6 +212,8 @@ export function form(actor, place, kind, operation) {
     );
   }
   const fields = argumentFields(actor, kind, operation);
+  // A workflow may declare no signals, or no questions.
+  if (fields.isImpossible) return "";
   const answers = answerList(place.signal, !isCommand);
 
   const call = () => {
@@ -214,12 +227,10 @@ export function form(actor, place, kind, operation) {
       return;
     }
     if (answers.isWaitingFor(key, details)) return;
-    const send = async () => {
-      answers.show(key, details, () => commandResult(actor, key ?? "", name, body, place.signal));
-    };
-    const question = questionBefore(actor, key ?? "", name, body);
-    if (question) askToConfirm(...question, send);
-    else send();
+    const command = { actor, key: key ?? "", name, body };
+    sendIfMeant(command, (repeated) =>
+      answers.show(key, details, () => commandResult(command, repeated)),
+    );
   };
   /** @param {Event} event */
   const onsubmit = (event) => {

@@ -21,6 +21,9 @@ const SECOND = 1000;
 const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 
+/** A view says so if its request has had no answer for so long. */
+const SLOW_AFTER = 5 * SECOND;
+
 /** @param {number} ms */
 export function duration(ms) {
   if (!Number.isFinite(ms)) return "–";
@@ -216,6 +219,9 @@ export function live(signal, pause, load, render) {
   addEventListener("filter", () => draw(), { signal });
   let hasContent = false;
   poll(signal, every(pause), async () => {
+    const warn = () =>
+      update(error, failure("The node is slow to answer. This may be out of date."));
+    const warning = setTimeout(warn, SLOW_AFTER);
     try {
       const value = await forPresentFilters(load);
       draw = () => update(content, render(value));
@@ -224,6 +230,7 @@ export function live(signal, pause, load, render) {
     } catch (reason) {
       update(error, failure(reason), hasContent && note("What follows is an earlier answer."));
     }
+    clearTimeout(warning);
     draw();
   });
   return html("div", { class: "stack" }, error, content);
@@ -252,7 +259,9 @@ function filterControl(name, choices) {
 export function textArea(attributes) {
   const area = html("textarea", { rows: 1, ...attributes });
   area.onkeydown = (event) => {
-    if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+    // Safari marks the key that ends an input method's word only by this code.
+    const isComposing = event.isComposing || event.keyCode === 229;
+    if (event.key !== "Enter" || event.shiftKey || isComposing) return;
     event.preventDefault();
     if (!event.repeat) area.form?.requestSubmit();
   };

@@ -16,6 +16,7 @@ import {
   keyText,
   live,
   note,
+  quoted,
   row,
   table,
   time,
@@ -92,21 +93,25 @@ export function logCard(actor, place) {
  */
 function totalCard(actor, place, name) {
   const load = async () => {
-    const query = { key_prefix: place.parameters.get("prefix") ?? "", limit: String(ROWS_MAX) };
+    const prefix = place.parameters.get("prefix") ?? "";
+    const query = { key_prefix: prefix, limit: String(ROWS_MAX) };
     const page = await request(["v1", "groups", actor.name, "totals", name, "values"], { query });
-    return { ...page, readAt: Date.now() };
+    return { ...page, prefix, readAt: Date.now() };
   };
-  /** @param {{values: {value: unknown, count: number, sum: unknown}[], next: string | null, readAt: number}} page */
-  const render = ({ values, next, readAt }) => {
+  /** @param {{values: {value: unknown, count: number, sum: unknown}[], next: string | null, prefix: string, readAt: number}} page */
+  const render = ({ values, next, prefix, readAt }) => {
     const rows = values.map((row) => [
       row.value !== null && json(row.value),
       count(row.count),
       json(row.sum),
     ]);
     return [
+      note(
+        prefix ? `For keys that begin with ${quoted(prefix)}` : "For all keys",
+        `, at ${time(readAt)}:`,
+      ),
       table(["Value", "Count", "Sum"], rows, "No state has an amount."),
       next !== null && note("These are the first values. The subcommand total lists all."),
-      note(`Read at ${time(readAt)}.`),
     ];
   };
   // Each reading may pause the family's writes for a moment.
@@ -118,13 +123,13 @@ function totalCard(actor, place, name) {
  * @param {Place} place
  */
 export function totalsTab(actor, place) {
-  const prefix = filter(place, "prefix", "Key begins with");
-  prefix.oninput = refresh;
-  const tab = html(
-    "div",
-    { class: "stack" },
-    row(prefix, html("button", { onclick: refresh }, "Read again")),
-  );
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    refresh();
+  };
+  const controls = row(filter(place, "prefix", "Key begins with"), html("button", {}, "Add up"));
+  const tab = html("div", { class: "stack" }, html("form", { onsubmit }, controls));
   /** @type {Promise<Interface>} */
   const described = request(["v1", "groups", actor.name]);
   described.then(

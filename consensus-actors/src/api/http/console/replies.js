@@ -15,13 +15,16 @@ export const RUN_ORDERS = /** @type {Record<string, [string, string]>} */ ({
   abandon: ["Abandon run", "ends at once and for good, without any clean-up."],
 });
 
-const MAY_REPEAT = "An operation might take effect twice. Check its receiver, and then set force.";
+const MAY_REPEAT =
+  "An operation might take effect twice. Check its receiver, and then set force in the tab Calls.";
+
+const KEPT =
+  "There is no run with this key, but this is stored: a run that starts within a day gets it. If the key is mistyped, send abandon to it now.";
 
 /** The replies with which a run says that it has not done what it was told. */
 const RUN_REFUSALS = /** @type {Record<string, string>} */ ({
   ignored: "The run has ended, or there is none with this key.",
   ended: "A run with this key has ended already. Give new work a new key.",
-  kept: "There is no run with this key. One that starts within a day gets this.",
   other_input: "A run with this key was started with another input.",
   not_under_way: "No run with this key is under way.",
   held: "The run is held after a restore. Release it first.",
@@ -29,10 +32,11 @@ const RUN_REFUSALS = /** @type {Record<string, string>} */ ({
   needs_force: MAY_REPEAT,
   keys_may_have_expired: MAY_REPEAT,
   gave_up_long_ago: MAY_REPEAT,
-  parent_has_ending: "Its parent knows that it has failed. Retry the parent instead.",
+  parent_has_ending:
+    "Its parent knows that it has failed. If the parent has failed too, retry that. Otherwise set force in the tab Calls.",
   went_on_after_failure: "The run has cleaned up, or was cancelled. Start one with a new key.",
   cancelled_while_held:
-    "The run would go on first. Use cancel_now if the old run was cancelled too, and otherwise set force.",
+    "The run would go on first. In the tab Calls, use cancel_now if the old run was cancelled too, and otherwise set force.",
 });
 
 /**
@@ -53,10 +57,11 @@ export function refusalIn(reply, isOfRun) {
 export const jsonBlock = (value) => html("pre", {}, clip(JSON.stringify(value, null, 2), 100_000));
 
 /**
- * @param {unknown} reply
+ * @param {any} reply
  * @param {boolean} isOfRun
  */
 export function replyBlock(reply, isOfRun) {
+  if (isOfRun && reply.Ok === "kept") return html("p", { class: "warning", role: "alert" }, KEPT);
   const refusal = refusalIn(reply, isOfRun);
   return refusal === null ? jsonBlock(reply) : failure(refusal);
 }

@@ -169,7 +169,9 @@ function childrenCard({ open_children, history }) {
 function scheduleCard(key, run) {
   const { cron, zone, input, next } = /** @type {any} */ (run.input) ?? {};
   if (typeof cron !== "string" || typeof zone !== "string" || input === undefined) return null;
-  const last = /** @type {RunName | null} */ (run.progress);
+  const progress = /** @type {any} */ (run.progress);
+  const last =
+    typeof progress?.workflow === "string" && typeof progress.key === "string" && progress;
   const nextDate = run.summary.ended_at === null && next?.local;
   return card(
     "Schedule",

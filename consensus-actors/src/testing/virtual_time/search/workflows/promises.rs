@@ -204,7 +204,7 @@ fn followers_are_as_quick_as_the_leader() {
                 for number in 0..10 {
                     let quick = scripts.at(format!("{}-{number}", host.id));
                     quick.start(Script::of(&[Move::Step; 3])).await.unwrap().unwrap();
-                    quick.wait().await.unwrap();
+                    quick.wait().await.unwrap().output().unwrap();
                 }
                 times.push(began.elapsed());
             }
