@@ -76,7 +76,16 @@ class OpenApi(Case):
 
 
 # Values for the parameters and arguments with these names.
-SAMPLES = {"key": "1", "index": "item", "name": "names", "text": "t", "id": "2", "order": "forget", "reason": "a test"}
+SAMPLES = {
+    "key": "1",
+    "index": "item",
+    "name": "names",
+    "text": "t",
+    "id": "2",
+    "order": "forget",
+    "reason": "a test",
+    "question": "1",
+}
 
 
 class Answers(Case):

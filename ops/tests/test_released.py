@@ -42,6 +42,9 @@ WRITES = {
     "runs": ("jobs/keys/new/commands/start", {"input": "sleep"}, "jobs/keys?prefix=new"),
 }
 
+# The fields that the description of a run has gained, with the values that they must have for a run of 0.1.4.
+ADDED_TO_DESCRIPTIONS = {"progress": None, "parent": None, "open_children": []}
+
 
 def unpack(record: Path) -> tuple[Path, dict[str, str]]:
     """Returns a folder with the stored data, and the variables that set a node's clock to just after it was stored.
@@ -132,7 +135,10 @@ class Released(Case):
 
     def check_answers(self, nodes: list[Node], recorded: dict) -> None:
         for ask, answer in zip(recorded["asks"], answers(nodes, recorded["asks"]), strict=True):
-            self.assertEqual(answer, ask["answer"], ask["path"])
+            expected = ask["answer"]
+            if ask["path"].endswith("/queries/describe"):
+                expected = expected | {"reply": ADDED_TO_DESCRIPTIONS | expected["reply"]}
+            self.assertEqual(answer, expected, ask["path"])
 
     def test_the_shop_of_the_first_release_opens(self) -> None:
         recorded = json.loads(ORDERS.read_text())

@@ -95,7 +95,8 @@ class Workflows(BrowserCase):
         node.cli("workflow", "signal", "refunds", "early", "approval", "true")
         self.assertIn("a child has failed: only 0 cents", node.cli("workflow", "wait", "refunds", "early", code=1))
         self.assertIn("parent:   refunds early", node.cli("workflow", "show", "paybacks", "refund:early"))
-        self.assertIn("retry the parent", node.cli("workflow", "retry", "paybacks", "refund:early", code=1))
+        refusal = node.cli("workflow", "retry", "paybacks", "refund:early", code=1)
+        self.assertIn("if the parent has failed too, retry that", refusal)
         self.assertEqual(node.cli("workflow", "retry", "refunds", "--all", "--failed"), "accepted: 1\n")
 
         def subscribe(cron, code=0):
