@@ -185,7 +185,9 @@ async fn check_without_faults(service: &Rc<Service>, told: containment::Told, ra
     service.level_clocks();
     rest::await_service(service).await;
     told.check(service).await;
-    workflows::check(service).await;
+    if service.plan.has_workflows {
+        workflows::check(service).await;
+    }
     if service.plan.has_keyspace {
         partitions::check(service).await;
     }
