@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each post has its own key, so a reader can get a reply before the post that it answers. A
-//! session prevents that. `docs/sessions.md` has the commands that show both cases.
+//! session prevents that. `docs/eventual.md#sessions` has the commands that show both cases.
 
 use consensus_actors::{eventual::*, prelude::*};
 

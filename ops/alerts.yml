@@ -35,7 +35,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by more than 5 s"
-          runbook: docs/clocks.md
+          runbook: docs/failures.md#clocks
       - alert: IdempotencyKeysFilling
         expr: >-
           consensus_idempotency_keys_forecast > consensus_idempotency_keys_max
@@ -72,7 +72,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $labels.kind }}s that it cannot serve in time"
-          runbook: docs/overload.md#metrics-and-alerts
+          runbook: docs/failures.md#metrics-and-alerts
       - alert: TransactionInDoubt
         expr: consensus_in_doubt_age_seconds > 10 or consensus_participant_in_doubt > 0
         for: 1m
@@ -107,21 +107,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A run of the workflow {{ $labels.group }} needs an operator or a corrected release"
-          runbook: docs/workflows-operating.md#stuck-runs
+          runbook: docs/workflows.md#stuck-runs
       - alert: RunsHeld
         expr: consensus_runs_held > 0
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "Runs of the workflow {{ $labels.group }} have not been released after a restore"
-          runbook: docs/workflows-operating.md#after-a-restore
+          runbook: docs/workflows.md#after-a-restore
       - alert: StateDiverged
         expr: consensus_divergence == 1
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The state of {{ $labels.group }} on {{ $labels.instance }} differs from others"
-          runbook: docs/divergence.md#how-a-divergence-is-found
+          runbook: docs/failures.md#how-a-divergence-is-found
       - alert: ReplicaStopped
         expr: consensus_stopped == 1
         for: 1m
@@ -135,14 +135,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A command or query of {{ $labels.group }} has blocked or ended {{ $labels.instance }}"
-          runbook: docs/quarantine.md#a-replica-hangs
+          runbook: docs/failures.md#a-replica-hangs
       - alert: CallQuarantined
         expr: max by (job, group) (consensus_quarantined_calls) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.group }} rejects a call that has ended or blocked nodes; run `quarantine list`"
-          runbook: docs/quarantine.md#a-call-is-quarantined
+          runbook: docs/failures.md#a-call-is-quarantined
       - alert: CertificateExpiring
         expr: consensus_certificate_expiry_days < 30
         for: 5m
@@ -177,7 +177,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the timers of {{ $labels.group }} are slow, because its time is ahead of the clocks"
-          runbook: docs/clocks.md#after-the-clocks-were-ahead
+          runbook: docs/failures.md#after-the-clocks-were-ahead
       - alert: MessagesWaiting
         expr: consensus_outbox_age_seconds > 5
         for: 5m
@@ -223,4 +223,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.cluster }} has no recent backup; run `doctor`"
-          runbook: docs/continuous-backup.md#monitoring
+          runbook: docs/backup.md#monitoring

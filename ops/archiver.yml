@@ -1,4 +1,4 @@
-# Continuous backups of the cluster in statefulset.yml: see docs/continuous-backup.md.
+# Continuous backups of the cluster in statefulset.yml: see docs/backup.md#continuous-backups.
 # Build the image from archiver.Containerfile, and create the two secrets:
 #
 #   counter tls client tls archiver --role operate

@@ -1,4 +1,4 @@
-# docs/kubernetes.md has the commands that set up, update and repair this cluster.
+# docs/operating.md#kubernetes has the commands that set up, update and repair this cluster.
 apiVersion: v1
 kind: Service
 metadata:

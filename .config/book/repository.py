@@ -43,7 +43,7 @@ class Site:
             page = (self.docs / chapter["path"]).resolve()
             unlisted.discard(page)
             chapter["path"] = self.place(page)
-            chapter["content"] = self.with_links_moved(page, chapter["content"]) + diagram_script(chapter)
+            chapter["content"] = self.with_links_moved(page, chapter["content"])
         self.mistakes += [f"docs/SUMMARY.md lacks {page.relative_to(self.root)}" for page in sorted(unlisted)]
 
     def with_links_moved(self, page: Path, text: str) -> str:
@@ -74,14 +74,6 @@ def chapters(items: list[Json]) -> Iterator[Json]:
         if "Chapter" in item:
             yield item["Chapter"]
             yield from chapters(item["Chapter"]["sub_items"])
-
-
-def diagram_script(chapter: Json) -> str:
-    """The script has megabytes, so only the pages with a diagram load it."""
-    if '<pre class="mermaid">' not in chapter["content"]:
-        return ""
-    to_root = "../" * chapter["path"].count("/")
-    return f'\n<script src="{to_root}mermaid.min.js"></script>\n'
 
 
 def new_chapter(name: str, path: str, content: str, children: list[Json]) -> Json:

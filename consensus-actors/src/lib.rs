@@ -71,7 +71,7 @@
 //! # Cargo features
 //!
 //! No feature is on by default. Raft, Multi-Paxos, PBFT, eventual consistency, TLS and metrics need
-//! no feature. `docs/features.md` lists what each [`Protocol`] supports.
+//! no feature. `docs/choosing.md#features-by-protocol` lists what each [`Protocol`] supports.
 //!
 //! | feature | what it adds |
 //! | --- | --- |

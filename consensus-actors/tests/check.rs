@@ -136,7 +136,8 @@ fn time_orders_events() {
 // Method: use the example from the documentation.
 #[test]
 fn documented_example_prints_what_is_documented() {
-    let page = include_str!("../../docs/histories.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/simulation-reference.md");
+    let page = std::fs::read_to_string(path).unwrap();
     let between = |from: &str, to: &str| {
         let (_, rest) = page.split_once(from).expect("the page has the example");
         rest.split_once(to).expect("the example ends").0.to_owned()

@@ -1,4 +1,4 @@
-//! The table in `docs/features.md`, compared with what running nodes accept and refuse.
+//! The table in `docs/choosing.md`, compared with what running nodes accept and refuse.
 
 use std::{collections::BTreeMap, io, path::Path, thread, time::Duration};
 
@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{manual::partitions::book::Ledger, ports::free_address};
 
-const PAGE: &str = include_str!("../../docs/features.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/choosing.md");
 
 /// Only a probe that hangs takes this long.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -138,7 +138,11 @@ impl Echo {
 // the column's protocol. It must see the feature's result for "yes", and be refused for "no".
 #[test]
 fn soak_table_says_what_each_protocol_refuses() {
-    let lines = PAGE.lines().filter(|line| line.starts_with('|'));
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    // The probes' threads borrow the cells.
+    let (_, section) = page.leak().split_once("\n## Features by protocol\n").unwrap();
+    let is_row = |line: &&str| line.starts_with('|');
+    let lines = section.lines().skip_while(|line| !is_row(line)).take_while(is_row);
     let table: Vec<Vec<&str>> =
         lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect();
     let protocols: Vec<Protocol> =
@@ -162,7 +166,7 @@ fn soak_table_says_what_each_protocol_refuses() {
     });
     let checks: Vec<_> = checks.collect();
     let mistakes: Vec<_> = checks.into_iter().flat_map(|check| check.join().unwrap()).collect();
-    assert!(mistakes.is_empty(), "docs/features.md is wrong:\n{}", mistakes.join("\n"));
+    assert!(mistakes.is_empty(), "docs/choosing.md is wrong:\n{}", mistakes.join("\n"));
 }
 
 struct Cell {
@@ -284,7 +288,7 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
             cluster.change_members("DELETE /v1/members/2").await?;
         }
         "Leadership transfer" => transfer_leadership(cluster).await?,
-        _ => panic!("the row {feature:?} of docs/features.md has no probe"),
+        _ => panic!("the row {feature:?} of docs/choosing.md has no probe"),
     }
     Ok(())
 }

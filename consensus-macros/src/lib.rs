@@ -218,11 +218,11 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 /// states, with `family.by_name()`. It may also return `Option<T>`, `Vec<T>` or `BTreeSet<T>`, and
 /// may be a `#[query]` too. When a release changes its results, write `#[index(version = 2)]`.
 /// `#[index(program_only)]` closes it to callers from outside, as does a `program_only` query. See
-/// `docs/indexes.md`.
+/// `docs/families.md#indexes`.
 ///
 /// `#[total]` marks a method whose results are added up over all states, for `family.total_name()`. It
 /// returns an integer, or a value and an integer, perhaps in an `Option` or a `Vec`. It takes the
-/// options of an index. See `docs/totals.md`.
+/// options of an index. See `docs/moments.md#totals`.
 ///
 /// # What a command must not do
 /// Its body is searched for code that behaves differently on different replicas: clocks, random

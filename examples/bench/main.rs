@@ -172,7 +172,8 @@ mod tests {
     // parse them, because this program is built only as a test.
     #[test]
     fn the_commands_of_the_manual_are_valid() {
-        let page = include_str!("../../docs/performance.md").replace("\\\n", "");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/performance.md");
+        let page = std::fs::read_to_string(path).unwrap().replace("\\\n", "");
         let lines = page.lines().filter(|line| line.starts_with("$ "));
         let commands = Vec::from_iter(lines.filter_map(|line| line.split_once(" bench ")));
         assert!(!commands.is_empty());

@@ -98,7 +98,7 @@ mod tests {
     // Method: look for the output of `orders graph` in it.
     #[test]
     fn the_page_shows_the_steps() {
-        let page = include_str!("../../docs/orders.md");
+        let page = include_str!("README.md");
         assert!(page.contains(&Checkout::graph().mermaid()), "run `orders graph`, and paste it");
     }
 }

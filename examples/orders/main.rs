@@ -8,7 +8,7 @@
 //! $ cargo run --release -p examples --example orders -- load --orders 1000   # kills and audits
 //! ```
 //!
-//! `docs/orders.md` explains the example. `checkout.rs` is the saga. `orders.rs`, `payment.rs`,
+//! `README.md` explains the example. `checkout.rs` is the saga. `orders.rs`, `payment.rs`,
 //! `stock.rs` and `shipping/` are the services, each with a replicated state and an HTTP interface.
 
 mod audit;

@@ -1,4 +1,4 @@
-"""Stands in for the commands of kubectl in docs/kubernetes.md.
+"""Stands in for the commands of kubectl in docs/operating.md#kubernetes.
 
 A pod is a process in a network namespace. Its files are in a directory with its name.
 """

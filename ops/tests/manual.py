@@ -45,15 +45,25 @@ def pages() -> list[str]:
     return [str(path.relative_to(ROOT)) for path in files(".md") if not path.is_symlink()]
 
 
-def blocks(page: str, language: str = "console") -> list[str]:
-    """Returns the code blocks of a page whose language matches a regular expression."""
-    return [block.content for block in code_blocks(page) if re.fullmatch(language, block.info.strip())]
+def blocks(link: str, language: str = "console") -> list[str]:
+    """Returns the code blocks of `PAGE` or `PAGE#ANCHOR` whose language matches a regular expression."""
+    page, _, anchor = link.partition("#")
+    tokens = section(tokens_of(page), anchor) if anchor else tokens_of(page)
+    code = [token for token in tokens if token.type in ("fence", "code_block")]
+    return [block.content for block in code if re.fullmatch(language, block.info.strip())]
 
 
 @functools.cache
-def code_blocks(page: str) -> list[Token]:
-    tokens = MarkdownIt().disable("inline").parse((ROOT / page).read_text())
-    return [token for token in tokens if token.type in ("fence", "code_block")]
+def tokens_of(page: str) -> list[Token]:
+    return MarkdownIt().disable("inline").parse((ROOT / page).read_text())
+
+
+def section(tokens: list[Token], anchor: str) -> list[Token]:
+    """Returns the tokens from a heading up to the next heading of the same or a higher level."""
+    headings = [index for index, token in enumerate(tokens) if token.type == "heading_open"]
+    (start,) = (index for index in headings if tokens[index + 1].content.lower().replace(" ", "-") == anchor)
+    ends = (index for index in headings if index > start and tokens[index].tag <= tokens[start].tag)
+    return tokens[start : next(ends, None)]
 
 
 def steps(block: str) -> Iterator[Step]:

@@ -115,7 +115,7 @@ class Archives(Case):
         self.await_point(archiver)
 
         self.env["CONSENSUS_ADDR"] = node.http
-        for block in blocks("docs/continuous-backup.md")[-3:]:
+        for block in blocks("docs/backup.md#a-release-damaged-some-states"):
             for step in steps(block):
                 run("bash", "-ec", step.typed.replace("2027-03-01T14:04:30Z", released_at), env=self.env)
         self.assertEqual([node.query("text", f"pages/keys/{key}") for key in ("damaged", "edited")], ["second", "later"])

@@ -22,7 +22,7 @@ class QuietHandler(SimpleHTTPRequestHandler):
 
 
 class Site(BrowserCase):
-    def test_a_reader_finds_pages_diagrams_and_source(self):
+    def test_a_reader_finds_pages_and_source(self):
         # The site lies below the server's root, as it does on most hosts.
         server = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(QuietHandler, directory=TARGET)))
         threading.Thread(target=server.serve_forever).start()
@@ -45,8 +45,8 @@ class Site(BrowserCase):
 
         # A page that is opened in a narrow window hides its sidebar.
         page.set_viewport_size({"width": 360, "height": 600})
-        page.goto(site + "orders.html")
-        expect(main.locator(".mermaid svg .node")).to_have_count(5)
+        page.goto(site + "sagas.html")
+        expect(main.get_by_role("heading", name="Sagas", exact=True)).to_be_visible()
         self.look(page, "book")
         self.assertEqual([url for url in requests if not url.startswith(site)], [])
 

@@ -53,9 +53,9 @@ class Doctor(Case):
         shutil.rmtree(lost.data)
         lost.start()
         for node in first, lost:
-            self.assertNotIn("`recover", await_finding(node, "docs/protocols/pbft.md#members"))
+            self.assertNotIn("`recover", await_finding(node, "docs/pbft.md#members"))
         lost.kill()
-        section = (OPS.parent / "docs/protocols/pbft.md").read_text().split("### Replacing a node")[1]
+        section = (OPS.parent / "docs/pbft.md").read_text().split("### Replacing a node")[1]
         change_keys, replace = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[:2]
         environment = {"PATH": f"{EXAMPLES}:{os.environ['PATH']}"}
         for node in first, second, third:
@@ -142,7 +142,7 @@ class Doctor(Case):
         first.call("add", "hits", by=1)
         kill(nodes)
         shutil.rmtree(first.data / "journal")
-        self.assertIn("a new key and --join, as in docs/protocols/pbft.md#members", run(*first.command(), code=None))
+        self.assertIn("a new key and --join, as in docs/pbft.md#members", run(*first.command(), code=None))
 
     def test_one_group_with_too_few_voters(self):
         first = start(self.cluster())[0]

@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/kubernetes.md, with the command and the settings of the manifest."""
+"""Runs the shell blocks of docs/operating.md#kubernetes, with the command and the settings of the manifest."""
 
 import json
 import os
@@ -11,10 +11,9 @@ from pathlib import Path
 import kubectl
 from cluster import EXAMPLES, OPS, Case, Writer, credentials, eventually, request, run
 from kubectl import CONTAINER, IMAGE, PODS, SERVICE
+from manual import blocks
 
-DEFINITIONS, SET_UP, UPDATE, REPLACE = re.findall(
-    r"```sh\n(.*?)```", (OPS.parent / "docs/kubernetes.md").read_text(), re.DOTALL
-)
+DEFINITIONS, SET_UP, UPDATE, REPLACE = blocks("docs/operating.md#kubernetes", "sh")
 
 
 def command(script):

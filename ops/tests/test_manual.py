@@ -21,7 +21,7 @@ FOREIGN = {
 # Values for the placeholders that a parser would refuse.
 PLACEHOLDERS = {"N": "1"}
 # The pages whose `sh` blocks are run by test_kubernetes, test_runbooks and test_doctor.
-RUNBOOKS = {"docs/kubernetes.md", "docs/operating.md", "docs/protocols/pbft.md"}
+RUNBOOKS = {"docs/operating.md", "docs/pbft.md"}
 
 
 def check_block(page: str, block: str) -> None:
@@ -167,39 +167,38 @@ DEMONSTRATIONS = [
     Demonstration("docs/choosing.md", ["take_turns"], unstable=r"(?<=error: CX1).*"),
     Demonstration("README.md", ["-- dev"]),
     Demonstration("docs/backup.md", ["save prod.backup", "gzip"], before=COUNTER),
+    Demonstration("docs/changes.md", ["ledger log"], before=TRANSFER, unstable=r"(?<=revision\":)\d+|\d{13}"),
     Demonstration("docs/changes.md", ["limit=1"], before=LEDGER, unstable=r"(?<=revision\":)\d+|\{\.\.\}|q0Zt\.\.|true"),
+    Demonstration("docs/choosing.md", ["--protocol epaxos"], after=COUNT),
+    Demonstration("docs/choosing.md", ["--protocol multi_paxos"], after=COUNT),
+    Demonstration("docs/choosing.md", ["--protocol zab"], after=COUNT),
     Demonstration("docs/choosing.md", ["cart dev", "dev cut", "availability"]),
     Demonstration("docs/command-line.md", ["counter call"], before=COUNTER),
     Demonstration("docs/configuration.md", ["config show"], files={"consensus.toml": "toml"}),
     Demonstration("docs/console.md", ["counter dev"], after="$ curl localhost:4701/console"),
     Demonstration("docs/decisions.md", ["decide color"], before=COUNTER),
-    Demonstration("docs/disk.md", ["-- dev"], after=PUT_PAGE + "\n$ pages status | grep 'ON DISK'"),
-    Demonstration("docs/erasure.md", ["pages erase"], before="$ pages dev"),
-    Demonstration("docs/export.md", ["--key alice", "--from-backup"], before=BANK),
+    Demonstration("docs/eventual.md", ["cart delete"], before="$ cart dev"),
+    Demonstration("docs/eventual.md", ["forum dev", "dev cut", "dev heal"]),
+    Demonstration("docs/families.md", ["auction scan"], before="$ auction dev"),
     Demonstration("docs/families.md", ["bank scan"], before=BANK),
     Demonstration("docs/guide.md", ["queue call", "commands/enqueue"], before="$ queue dev"),
-    Demonstration("docs/moments.md", ["v1/moments"], before=BANK, unstable=r"1-\w{16}|\d{13}"),
-    Demonstration("docs/histories.md", ["-- check"], files={"history.jsonl": "json"}, failure="not linearizable"),
-    Demonstration("docs/http.md", ["visit-1"], before=COUNTER),
     Demonstration("docs/http.md", ["bank/batch"], before=BANK),
-    Demonstration("docs/indexes.md", ["auction scan"], before="$ auction dev"),
-    Demonstration("docs/logs.md", ["ledger log"], before=TRANSFER, unstable=r"(?<=revision\":)\d+|\d{13}"),
+    Demonstration("docs/http.md", ["visit-1"], before=COUNTER),
     Demonstration("docs/membership.md", ["counter members"], before=COUNTER, unstable=r"(?<=voter).*"),
+    Demonstration("docs/moments.md", ["ledger total"], before=TRANSFER),
+    Demonstration("docs/moments.md", ["v1/moments"], before=BANK, unstable=r"1-\w{16}|\d{13}"),
     Demonstration("docs/monitoring.md", ["counter doctor"], before=COUNTER),
-    Demonstration("docs/workflows-operating.md", ["-- dev", "invoices open", "commands/start"]),
-    Demonstration("docs/orders.md", ["-- dev"], unstable=r"\b(\d{5}|[0-9a-f]{32})\b"),
-    Demonstration("docs/protocols/epaxos.md", ["-- dev"], after=COUNT),
-    Demonstration("docs/protocols/eventual.md", ["cart delete"], before="$ cart dev"),
-    Demonstration("docs/protocols/multi-paxos.md", ["-- dev"], after=COUNT),
-    Demonstration("docs/protocols/paxos.md", ["decide color"], before=COUNTER),
-    Demonstration("docs/protocols/pbft.md", ["-- dev"], after=COUNT),
-    Demonstration("docs/protocols/zab.md", ["-- dev"], after=COUNT),
+    Demonstration("docs/moving-data.md", ["--key alice", "--from-backup"], before=BANK),
+    Demonstration("docs/moving-data.md", ["pages erase"], before="$ pages dev"),
+    Demonstration("docs/pbft.md", ["-- dev"], after=COUNT),
     Demonstration("docs/public-routes.md", ["-- dev"]),
-    Demonstration("docs/sessions.md", ["forum dev", "dev cut", "dev heal"]),
     Demonstration("docs/sharding.md", ["-- dev"], after=PUT_PAGE),
+    Demonstration("docs/simulation-reference.md", ["-- check"], files={"history.jsonl": "json"}, failure="not linearizable"),
+    Demonstration("docs/storage.md", ["-- dev"], after=PUT_PAGE + "\n$ pages status | grep 'ON DISK'"),
     Demonstration("docs/tls.md", ["tls init", "tls client"]),
-    Demonstration("docs/totals.md", ["ledger total"], before=TRANSFER),
     Demonstration("docs/transactions.md", ["tx run"], before=BANK),
+    Demonstration("docs/workflows.md", ["-- dev", "invoices open", "commands/start"]),
+    Demonstration("examples/orders/README.md", ["-- dev"], unstable=r"\b(\d{5}|[0-9a-f]{32})\b"),
 ]
 
 # The blocks that start a cluster or show output, but are not run.
@@ -211,8 +210,8 @@ ONLY_PARSED = [
     ("docs/membership.md", "counter remove"),
     ("docs/membership.md", "counter replace"),
     # These take long. The tests in `examples/tests` run the same subcommands.
-    ("docs/orders.md", "--seed 7"),
-    ("docs/orders.md", "--postgres"),
+    ("examples/orders/README.md", "--seed 7"),
+    ("examples/orders/README.md", "--postgres"),
 ]
 
 

@@ -1,4 +1,4 @@
-"""Calls that end or block their nodes, and the runbook of docs/quarantine.md."""
+"""Calls that end or block their nodes, and their runbook in docs/failures.md."""
 
 import contextlib
 import itertools
@@ -12,7 +12,7 @@ from browser import BrowserCase, button, expect
 from cluster import cli, credentials, eventually, start
 from manual import blocks, commands, steps
 
-PAGE = "docs/quarantine.md"
+RUNBOOK = "docs/failures.md#calls-that-end-or-block-a-node"
 ACME = "charts/keys/acme"
 
 
@@ -73,7 +73,7 @@ class Quarantine(BrowserCase):
     def test_the_runbook_for_a_command_that_overflows_the_stack(self):
         first, second, _ = nodes = self.start_with_cycle()
         doctor, listing, repair, clear, approve = (
-            command.arguments for block in blocks(PAGE) for step in steps(block) for command in commands(step.typed)
+            command.arguments for block in blocks(RUNBOOK) for step in steps(block) for command in commands(step.typed)
         )
         supervisor = Supervisor(self, nodes)
         self.assertEqual(repeat_until_quarantined(nodes, "approve"), "not_applied")

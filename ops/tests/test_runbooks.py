@@ -15,6 +15,8 @@ class Runbooks(Case):
     def setUp(self):
         sections = PAGE.split("\n## ")
         self.blocks = {it.split("\n")[0]: re.findall(r"```sh\n(.*?)```", it, re.S) for it in sections}
+        # test_kubernetes runs these.
+        del self.blocks["Kubernetes"]
         self.definitions = self.blocks["Set up"].pop(1)
         self.env = {
             **os.environ,

@@ -1,7 +1,11 @@
 //! Tests that `docs/configuration.md` matches the table of settings, and that its examples are
 //! valid.
 
-use std::{fmt::Write, fs, path::Path};
+use std::{
+    fmt::Write,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use super::{
     Settings,
@@ -63,7 +67,7 @@ fn page_lists_all_settings() {
 
 /// Compares the generated list `name` in a page of `docs`, or writes it.
 pub(crate) fn check_list(page: &str, name: &str, list: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    let path = path_of(page);
     let text = fs::read_to_string(&path).expect("the page can be read");
     let begin = format!("<!-- {name} -->\n");
     let end = format!("<!-- end of {name} -->\n");
@@ -79,11 +83,16 @@ pub(crate) fn check_list(page: &str, name: &str, list: &str) {
     );
 }
 
+/// Pages are read while the tests run, so that a change of the manual needs no new build.
+fn path_of(page: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page)
+}
+
 // Goal: the example files on the page are valid.
 // Method: read each TOML block, for each node that it names.
 #[test]
 fn example_files_of_the_page_are_valid() {
-    let page = include_str!("../../../docs/configuration.md");
+    let page = fs::read_to_string(path_of("configuration.md")).expect("the page can be read");
     let blocks: Vec<&str> =
         page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(!blocks.is_empty(), "the page has an example");

@@ -1,8 +1,8 @@
 //! Finds the states of a family by values other than their keys, and adds them up.
 //!
 //! Mark a method `#[index]`, and the [`Family`](crate::Family) gets a method `by_<name>` that
-//! returns a [`Lookup`]. `docs/indexes.md` has the guarantees and the limits. In the same way,
-//! `#[total]` gives it a method `total_<name>` that returns a [`TotalOf`]: see `docs/totals.md`.
+//! returns a [`Lookup`]. `docs/families.md` has the guarantees and the limits. In the same way,
+//! `#[total]` gives it a method `total_<name>` that returns a [`TotalOf`]: see `docs/moments.md`.
 //!
 //! ```
 //! use consensus_actors::{Family, Result, prelude::*};

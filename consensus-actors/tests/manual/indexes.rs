@@ -1,4 +1,4 @@
-//! The snippets of `docs/indexes.md`.
+//! The snippets of `docs/families.md#indexes`.
 
 use consensus_actors::{Family, Result, WallTime, prelude::*};
 

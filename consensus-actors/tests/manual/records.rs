@@ -1,4 +1,4 @@
-//! `docs/totals.md`, `docs/logs.md` and `docs/changes.md`
+//! The snippets of `docs/moments.md#totals` and `docs/changes.md`.
 
 #[path = "../../../examples/ledger/account.rs"]
 mod account;

@@ -1,4 +1,4 @@
-//! The code in `docs/sagas.md` and `docs/saga-participants.md` that no example has.
+//! The code in `docs/sagas.md` that no example has.
 
 use actix_web::{App, HttpResponse, web};
 use consensus_actors::{

@@ -1,4 +1,4 @@
-//! The snippets of `docs/sessions.md`.
+//! The snippets of `docs/eventual.md#sessions`.
 
 use consensus_actors::{Family, eventual::*, prelude::*};
 

@@ -80,7 +80,7 @@ pub enum SubmitError {
     /// No single node of a group under PBFT or EPaxos may request this; nothing was appended.
     #[error(
         "under pbft and epaxos, no node may choose the leader or skip an entry, and under pbft \
-         none may change the members; see docs/protocols/pbft.md or epaxos.md"
+         none may change the members; see docs/choosing.md#features-by-protocol"
     )]
     Unsupported,
     /// The client may not make this request.

@@ -175,12 +175,12 @@ fn both_sides_of_a_cut_take_writes() {
     });
 }
 
-// Goal: the commands of `docs/sessions.md` print what the page shows. Over HTTP, a scan and a watch
+// Goal: the commands of `docs/eventual.md` print what the page shows. Over HTTP, a scan and a watch
 // honor a token too, a token outlives `kill -9`, and several tokens are merged.
 #[test]
 fn a_session_shows_no_reply_without_its_post() {
     let forum = Dev::start(forum_command, "posts", &[]);
-    forum.follow_page("sessions.md");
+    forum.follow_page("eventual.md");
 
     forum.ok("dev cut 1 2,3");
     let send = |id: u16, method: &str, path: &str, token: &str| {

@@ -38,7 +38,7 @@ fn texts(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
 }
 
 fn pages() -> Vec<(String, String)> {
-    texts(|path| path.ends_with(".md") && (path.starts_with("docs/") || !path.contains('/')))
+    texts(|path| path.ends_with(".md") && !path.starts_with("consensus-"))
 }
 
 fn without_whitespace(code: &str) -> String {
@@ -78,13 +78,9 @@ fn has_in_order(source: &str, pieces: &[String]) -> bool {
 }
 
 /// Returns whether a link such as `tls.md#roles` leads from a folder to a file and a heading.
-/// A section that has moved leaves an `<a id>` in place of its heading.
 fn leads_somewhere(folder: &Path, link: &str) -> bool {
     let Some((file, anchor)) = link.split_once('#') else { return folder.join(link).exists() };
     let text = fs::read_to_string(folder.join(file)).unwrap_or_default();
-    if text.contains(&format!("<a id=\"{anchor}\">")) {
-        return true;
-    }
     let is_dropped = |character: char| !character.is_alphanumeric() && !"-_".contains(character);
     text.lines().filter(|line| line.starts_with('#')).any(|heading| {
         let words = heading.trim_start_matches(['#', ' ']).to_lowercase();
@@ -99,8 +95,8 @@ fn links_of_the_manual_lead_somewhere() {
     let mut broken = Vec::new();
     for (page, text) in pages() {
         let is_listed = contents.contains(&format!("{})", page.trim_start_matches("docs/")));
-        // The summary is the sidebar of the site, and no page.
-        if !is_listed && page != "docs/SUMMARY.md" {
+        // The summary is the sidebar of the site, and an example's page is not part of the manual.
+        if !is_listed && page != "docs/SUMMARY.md" && !page.starts_with("examples/") {
             broken.push(format!("docs/README.md lacks {page}"));
         }
         let (folder, name) = page.rsplit_once('/').unwrap_or(("", &page));

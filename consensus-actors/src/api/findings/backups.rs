@@ -26,6 +26,6 @@ pub(super) fn check(nodes: &[&NodeStatus], out: &mut Findings) {
     out.add(
         problem,
         "see the log of `backup follow` or `backup save`, or set `backup_age_max` if backups are \
-         meant to be so rare: docs/continuous-backup.md#monitoring",
+         meant to be so rare: docs/backup.md#monitoring",
     );
 }

@@ -74,7 +74,7 @@ fn check_epochs(node: &NodeStatus, out: &mut Findings) {
             ),
             "run `keys approve` on the other nodes, and then `add`, `remove` or `replace`; a \
              rotation needs only the approvals; if the new node or key is lost, follow \
-             docs/protocols/pbft.md#abandoning-a-change",
+             docs/pbft.md#abandoning-a-change",
         );
     }
 }
@@ -92,7 +92,7 @@ fn check_same_keys(called: &NodeStatus, other: &NodeStatus, out: &mut Findings) 
                 "nodes {} and {} have different public.json files for epoch {epoch}",
                 called.node, other.node
             ),
-            "delete no secret key, and follow docs/protocols/pbft.md#two-changes-at-once",
+            "delete no secret key, and follow docs/pbft.md#two-changes-at-once",
         );
     }
 }
@@ -170,7 +170,7 @@ fn check_storage(node: &NodeStatus, out: &mut Findings) {
 
 fn fix_for_divergence(name: &str, group: &GroupState) -> String {
     if group.pbft.is_some() {
-        return "correct the `upcast` or the commands, and follow docs/divergence.md#under-pbft"
+        return "correct the `upcast` or the commands, and follow docs/failures.md#under-pbft"
             .to_owned();
     }
     let name = family_or_own_name(name);
@@ -311,7 +311,7 @@ fn check_log_time(nodes: &[&NodeStatus], out: &mut Findings) {
     out.add(
         problem,
         "check the clocks; if they are right, wait twice that time, or restart the nodes one at a \
-         time with `clock_slew = 0`: docs/clocks.md#after-the-clocks-were-ahead",
+         time with `clock_slew = 0`: docs/failures.md#after-the-clocks-were-ahead",
     );
 }
 
@@ -328,7 +328,7 @@ fn check_snapshots(nodes: &[&NodeStatus], group: &GroupState, out: &mut Findings
             format!("no quorum agrees on a snapshot of {name}, so its log keeps growing"),
             "finish any rolling update; otherwise make the state serialize to the same bytes on all \
              nodes, above all its nested fields with `#[replica(trust)]`: \
-             docs/protocols/pbft.md#writing-a-state-for-pbft",
+             docs/pbft.md#writing-a-state-for-pbft",
         );
     }
 }
@@ -453,7 +453,7 @@ impl<'a> Cluster<'a> {
         if self.has_keys {
             return format!(
                 "run `keys change DIR --remove {node} --add NEW_ID`, and follow \
-                 docs/protocols/pbft.md#members"
+                 docs/pbft.md#members"
             );
         }
         let at = if self.nodes[0].standing == "member" { "" } else { " --addr MEMBER" };
@@ -571,7 +571,7 @@ impl<'a> Cluster<'a> {
             && self.can_change_members()
         {
             let fix = if self.has_keys {
-                "add another node, as in docs/protocols/pbft.md#members"
+                "add another node, as in docs/pbft.md#members"
             } else {
                 "start another node with --join, and run `add ID ADDRESS`"
             };
@@ -593,7 +593,7 @@ impl<'a> Cluster<'a> {
                             probe.voters
                         ),
                         "add a voter that is no witness; with `phase1` or `phase2`, see \
-                         docs/protocols/multi-paxos.md#quorums",
+                         docs/choosing.md#quorums",
                     );
                 }
             }

@@ -8,13 +8,13 @@ use crate::{
 
 /// The advice for a replica that hangs in a call.
 pub(super) const AWAIT_CALL: &str = "wait until it returns, or until the node ends itself after `call_time_max`; if neither happens, \
-     restart the node with a release that can run the call: docs/quarantine.md#a-replica-hangs";
+     restart the node with a release that can run the call: docs/failures.md#a-replica-hangs";
 
 pub(super) fn check_calls(group: &str, quarantine: &Quarantine, out: &mut Findings) {
     let name = family_or_own_name(group);
     let fix = format!(
         "correct the data or the program, then run `quarantine clear {name}`: \
-         docs/quarantine.md#a-call-is-quarantined"
+         docs/failures.md#a-call-is-quarantined"
     );
     for QuarantinedCall { key, call, .. } in &quarantine.calls {
         let of_key = key.as_ref().map(|key| format!(" for the key {key:?}")).unwrap_or_default();
@@ -62,7 +62,7 @@ pub(super) fn check_hold(group: &str, hold: &HoldStatus, out: &mut Findings) {
             format!("the group cannot fail this call, so stop each of these nodes {retry}")
         }
     };
-    out.add(problem, format!("{fix}: docs/quarantine.md#a-group-holds"));
+    out.add(problem, format!("{fix}: docs/failures.md#a-group-holds"));
 }
 
 fn describe_nodes(nodes: &[u64]) -> String {

@@ -19,7 +19,7 @@ pub(super) fn check(
         out.add(
             format!("the workflow {workflow} has {} after a restore", runs(*held, "held")),
             format!(
-                "follow docs/workflows-operating.md#after-a-restore, then `workflow release {workflow} --all`"
+                "follow docs/workflows.md#after-a-restore, then `workflow release {workflow} --all`"
             ),
         );
     }

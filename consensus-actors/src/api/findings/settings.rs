@@ -33,14 +33,14 @@ pub(super) fn check(nodes: &[&NodeStatus], out: &mut Findings) {
                 out.add(
                     format!("node {node} began {name} with `phase1` = {size}, unlike other voters"),
                     "replace the nodes that have the wrong value; see \
-                     docs/protocols/multi-paxos.md#changing-the-sizes",
+                     docs/choosing.md#changing-the-sizes",
                 );
             } else if let Some(size) = probe.phase1_in_force {
                 out.add(
                     format!(
                         "{name} uses `phase1` = {size}, and ignores the setting of node {node}"
                     ),
-                    "set that value, or see docs/protocols/multi-paxos.md#changing-the-sizes",
+                    "set that value, or see docs/choosing.md#changing-the-sizes",
                 );
             }
         }

@@ -79,7 +79,7 @@ fn check_credentials(builder: &AmazonS3Builder) -> io::Result<()> {
     }
     Err(io::Error::other(
         "there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or see \
-         docs/continuous-backup.md#s3",
+         docs/backup.md#s3",
     ))
 }
 

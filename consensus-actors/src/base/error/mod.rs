@@ -357,7 +357,7 @@ impl Error {
     pub(crate) fn overloaded(what: impl fmt::Display) -> Self {
         let message = format!(
             "more {what} arrive than can be served in time; call again after a pause, and see \
-             docs/overload.md if it lasts"
+             docs/failures.md#overload if it lasts"
         );
         Self::new(Code::Busy, message)
     }

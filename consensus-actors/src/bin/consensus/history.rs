@@ -1,4 +1,4 @@
-//! Recorded histories: JSON lines, one event a line. `docs/histories.md` describes them to users.
+//! Recorded histories: JSON lines, one event a line. `docs/simulation-reference.md` has the format.
 
 use std::{
     collections::BTreeMap,
@@ -89,7 +89,10 @@ pub(super) fn read(model: Model, file: &Path) -> Result<History> {
         let text = text.trim_start_matches('\u{feff}');
         if !text.trim().is_empty() {
             let line: Line = serde_json::from_str(text).map_err(|error| {
-                line_error(number, format!("{error}; see docs/histories.md for the format"))
+                line_error(
+                    number,
+                    format!("{error}; see docs/simulation-reference.md#histories for the format"),
+                )
             })?;
             events.push((number, line));
         }

@@ -33,7 +33,7 @@
 //! }
 //! ```
 //!
-//! `docs/protocols/eventual.md` says what each level promises. A [`Session`] adds causal order.
+//! `docs/eventual.md` says what each level promises. A [`Session`] adds causal order.
 
 pub use consensus_core::{
     clocks::{HybridClock, HybridTime, LamportClock, TooFarAhead, VectorClock},

@@ -131,7 +131,7 @@ fn recover_error(group: &str, error: &RecoverError) -> Error {
     }
     let message = format!(
         "group {group:?}: {error}; restore the previous public.json, and make the next one from it \
-         with `keys change` (docs/protocols/pbft.md#members)"
+         with `keys change` (docs/pbft.md#members)"
     );
     Error::new(Code::Config, message)
 }

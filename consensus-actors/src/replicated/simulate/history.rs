@@ -1,5 +1,5 @@
 //! The calls of a run and their results, as the JSON lines that `check --model kv` reads
-//! (`docs/histories.md`).
+//! (`docs/simulation-reference.md#histories`).
 //!
 //! Of a command, a history has only the change that it makes. The run itself checks the replies to
 //! commands. `Stamp` commands are left out, since they change another part of the state.

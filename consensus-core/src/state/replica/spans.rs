@@ -433,7 +433,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 if time.0.abs_diff(self.now.0) > TIMES_APART_MS_MAX =>
             {
                 return Err("the times in the logs of the two regions differ; see \
-                            docs/clocks.md#after-the-clocks-were-ahead");
+                            docs/failures.md#after-the-clocks-were-ahead");
             }
             Action::Load { piece, .. } => match page {
                 Some(page) => self.store_page(region, page)?,

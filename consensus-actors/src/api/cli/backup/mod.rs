@@ -136,7 +136,7 @@ pub(super) fn backup(verb: BackupVerb, surroundings: &Surroundings) -> Result<Ex
         | BackupVerb::Check { .. }
         | BackupVerb::Restore { .. } => {
             let message = "this program reads only files from `backup save`; for archives, use the \
-                           tool `consensus` with the feature `archive`: docs/continuous-backup.md";
+                           tool `consensus` with the feature `archive`: docs/backup.md";
             Err(Error::new(Code::Backup, message))
         }
     }

@@ -525,9 +525,7 @@ const OTHER_PROTOCOL: &str = concat!(
 /// Says what to do about a node whose data is lost. `successor` describes the node to start.
 pub(crate) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
     if has_keys {
-        return format!(
-            "start {successor}, a new key and --join, as in docs/protocols/pbft.md#members"
-        );
+        return format!("start {successor}, a new key and --join, as in docs/pbft.md#members");
     }
     format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
 }

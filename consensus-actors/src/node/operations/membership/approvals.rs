@@ -41,7 +41,7 @@ const HOSTING_PAUSE: Duration = Duration::from_millis(20);
 const CHECK_PAUSE: Duration = Duration::from_millis(250);
 
 /// The section of the manual on a change that cannot or should not be completed.
-pub(super) const ABANDONING: &str = "docs/protocols/pbft.md#abandoning-a-change";
+pub(super) const ABANDONING: &str = "docs/pbft.md#abandoning-a-change";
 
 /// What a check assumes of a peer that does not say whether its owner has approved a keyring.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
     if keys.history.find(former.digest()).is_none() {
         effects.push(format!(
             "this node had approved another file for epoch {}, so read \
-             docs/protocols/pbft.md#two-changes-at-once",
+             docs/pbft.md#two-changes-at-once",
             former.epoch()
         ));
     }

@@ -218,7 +218,7 @@ impl Repair<'_> {
         match differing {
             Some(table) => Err(self.replicas.refusal(&format!(
                 "differ in their {table}, and copying those could lose or repeat messages; \
-                     see docs/divergence.md#when-a-repair-is-refused"
+                     see docs/failures.md#when-a-repair-is-refused"
             ))),
             None => Ok(()),
         }

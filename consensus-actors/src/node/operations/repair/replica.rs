@@ -85,7 +85,7 @@ pub(super) fn obstacle(group: &Group) -> Option<&'static str> {
     if group.protocol.is_byzantine() {
         Some(
             "under pbft, no node may pause the others or choose their state; see \
-             docs/divergence.md#under-pbft",
+             docs/failures.md#under-pbft",
         )
     } else if group.is_eventual() {
         Some("the replicas of an eventual group merge their states by themselves")
@@ -217,7 +217,7 @@ impl Reader {
                 break;
             }
             let hash = replica.hash(&key, self.kind.digest).ok_or_else(|| {
-                format!("the state {key:?} has no digest; see docs/divergence.md#limits")
+                format!("the state {key:?} has no digest; see docs/failures.md#limits-of-repairs")
             })?;
             bytes += key.len() + size_of::<u64>();
             hashes.push((key.into_owned(), hash));

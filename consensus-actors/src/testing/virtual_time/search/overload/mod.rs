@@ -1,4 +1,4 @@
-//! The run of a cluster on a busy or slow day. It checks the guarantees of `docs/overload.md`.
+//! The run of a cluster on a busy or slow day. It checks `docs/failures.md#overload`.
 //!
 //! Virtual time has no processor that could be the limit, so links, disks and locks are. The
 //! cluster has the real timing and the real limits, and runs the program in `market.rs`.
@@ -58,7 +58,7 @@ pub(super) fn slow_down(service: &Service) {
 }
 
 /// Speeds up the links that cannot carry the first windows of all groups and nodes in a second.
-/// On those, `docs/overload.md` promises no times after a sudden overload.
+/// On those, `docs/failures.md#overload` promises no times after a sudden overload.
 fn make_room_for_first_windows(service: &Service) {
     let plan = &service.plan;
     let bottlenecks = plan.bottlenecks.expect("the plan is one of overload");
