@@ -89,10 +89,7 @@ pub(super) fn read(model: Model, file: &Path) -> Result<History> {
         let text = text.trim_start_matches('\u{feff}');
         if !text.trim().is_empty() {
             let line: Line = serde_json::from_str(text).map_err(|error| {
-                line_error(
-                    number,
-                    format!("{error}; see docs/simulation-reference.md#histories for the format"),
-                )
+                line_error(number, format!("{error}; docs/simulation-reference.md has the format"))
             })?;
             events.push((number, line));
         }
