@@ -168,7 +168,7 @@ DEMONSTRATIONS = [
     Demonstration("README.md", ["-- dev"]),
     Demonstration("docs/backup.md", ["save prod.backup", "gzip"], before=COUNTER),
     Demonstration("docs/changes.md", ["ledger log"], before=TRANSFER, unstable=r"(?<=revision\":)\d+|\d{13}"),
-    Demonstration("docs/changes.md", ["limit=1"], before=LEDGER, unstable=r"(?<=revision\":)\d+|\{\.\.\}|q0Zt\.\.|true"),
+    Demonstration("docs/changes.md", ["changes/summary"], before=LEDGER, unstable=r"(?<=revision\":)\d+|\{\.\.\}|q0Zt\.\.|true"),
     Demonstration("docs/choosing.md", ["--protocol epaxos"], after=COUNT),
     Demonstration("docs/choosing.md", ["--protocol multi_paxos"], after=COUNT),
     Demonstration("docs/choosing.md", ["--protocol zab"], after=COUNT),
