@@ -160,6 +160,7 @@ $ ledger call ledger open --key acme name=ada currency=Eur overdraft=100"""
 TRANSFER = LEDGER + """
 $ ledger call ledger open --key acme name=bob currency=Eur overdraft=0
 $ curl localhost:4701/tenants/acme/transfers/t-1 -X PUT --json '{"from":"ada","to":"bob","cents":30}'"""
+BALANCE = "$ wallets call ledger.accounts balance --key acme/ada\n100"
 PUT_PAGE = "$ pages call pages put --key home text=Welcome\n1"
 
 DEMONSTRATIONS = [
@@ -181,7 +182,8 @@ DEMONSTRATIONS = [
     Demonstration("docs/eventual.md", ["forum dev", "dev cut", "dev heal"]),
     Demonstration("docs/families.md", ["auction scan"], before="$ auction dev"),
     Demonstration("docs/families.md", ["bank scan"], before=BANK),
-    Demonstration("docs/guide.md", ["queue call", "commands/enqueue"], before="$ queue dev"),
+    Demonstration("docs/guide.md", ["ledger transfer", "workflow start", "transfers/t-2"], before="$ wallets dev"),
+    Demonstration("docs/guide.md", ["wallets init", "kill %1"], after=BALANCE),
     Demonstration("docs/http.md", ["bank/batch"], before=BANK),
     Demonstration("docs/http.md", ["visit-1"], before=COUNTER),
     Demonstration("docs/membership.md", ["counter members"], before=COUNTER, unstable=r"(?<=voter).*"),
