@@ -49,14 +49,14 @@ enum BankError {
 
 #[replicated]
 impl Account {
-    /// Opens the account with this balance, unless it is open.
+    /// Opens the account and adds these cents to it, unless it is open.
     #[command]
     fn open(&mut self, cents: u64) -> bool {
         if self.is_open {
             return false;
         }
         self.is_open = true;
-        self.cents = cents;
+        self.cents += cents;
         true
     }
 
@@ -162,3 +162,11 @@ async fn move_money(bank: Family<Account>, node: u64) {
 // One account is linearizable, also where its commands are part of transactions.
 #[simulate]
 fn account_is_linearizable(sim: Sim<Account>) {}
+
+#[test]
+fn opening_keeps_an_earlier_deposit() {
+    let mut account = Account::default();
+    account.deposit(30);
+    assert!(account.open(1_000));
+    assert_eq!(account.balance(), 1_030);
+}
