@@ -62,4 +62,6 @@ class BrowserCase(Case):
             page.emulate_media(color_scheme=scheme)
             if directory := os.environ["SCREENSHOTS"]:
                 page.screenshot(path=f"{directory}/{name}-{width}-{scheme}.png", full_page=True, caret="initial")
-            self.assertEqual(page.evaluate("document.documentElement.scrollWidth"), width, name)
+            # A scrollbar may take a part of the window.
+            overflow = page.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth")
+            self.assertEqual(overflow, 0, name)

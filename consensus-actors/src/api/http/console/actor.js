@@ -8,6 +8,7 @@ import { html, identified, update } from "./dom.js";
 import { callPath, describe, form } from "./forms.js";
 import { indexesTab } from "./indexes.js";
 import {
+  ROWS_MAX,
   badge,
   card,
   count,
@@ -29,9 +30,6 @@ import {
 import { changesTab, logCard, stateCard, totalsTab } from "./records.js";
 import { runsTab } from "./runs.js";
 import { cluster, may } from "./state.js";
-
-/** The rows of a list. */
-const ROWS_MAX = 50;
 
 /** The tail skips ahead beyond so many events in a second, since the node encodes each. */
 const EVENTS_MAX = 200;

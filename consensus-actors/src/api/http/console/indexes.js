@@ -4,6 +4,7 @@
 import { inUrlOrForm, refresh, request } from "./api.js";
 import { html, identified, update } from "./dom.js";
 import {
+  ROWS_MAX,
   card,
   count,
   failure,
@@ -14,9 +15,6 @@ import {
   live,
   note,
 } from "./parts.js";
-
-/** The keys on a page. */
-const PAGE_KEYS = 50;
 
 /** The labels of the conditions. They have the same names in the view's URL and in the request. */
 const CONDITIONS = {
@@ -97,7 +95,7 @@ function lookupCards(actor, place, indexes) {
     refresh();
   };
   const load = () =>
-    lookUp("keys", { ...chosen(place, ["order", "after"]), limit: String(PAGE_KEYS) });
+    lookUp("keys", { ...chosen(place, ["order", "after"]), limit: String(ROWS_MAX) });
   // A lookup wakes each group, so it is repeated mostly on demand.
   const keys = live(place.signal, 60_000, load, (page) => keyList(actor, place, page));
   return [conditions, card("Keys", keys)];

@@ -6,6 +6,9 @@ import { poll, relativeUrl } from "./api.js";
 import { html, identified, update } from "./dom.js";
 import { every } from "./state.js";
 
+/** The rows on one page of a list. */
+export const ROWS_MAX = 50;
+
 /** @param {number} value */
 export const count = (value) => Math.round(value).toLocaleString("en");
 

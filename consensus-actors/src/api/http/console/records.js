@@ -7,6 +7,7 @@ import { answerList } from "./calls.js";
 import { html } from "./dom.js";
 import { callPath, chosenKey } from "./forms.js";
 import {
+  ROWS_MAX,
   card,
   count,
   duration,
@@ -23,9 +24,6 @@ import {
 } from "./parts.js";
 import { jsonBlock } from "./replies.js";
 import { may } from "./state.js";
-
-/** The rows of a list. */
-const ROWS_MAX = 50;
 
 /** A consumer's lag is counted up to so many pages. */
 const LAG_PAGES_MAX = 10;

@@ -5,6 +5,7 @@ import { Problem, post, request } from "./api.js";
 import { verb } from "./dialog.js";
 import { html, svg } from "./dom.js";
 import {
+  ROWS_MAX,
   badge,
   bytes,
   card,
@@ -22,8 +23,6 @@ import {
   row,
   table,
 } from "./parts.js";
-
-const ROWS_MAX = 50;
 
 /** The width of the map, in the units of its drawing. */
 const MAP_WIDTH = 1000;

@@ -6,6 +6,7 @@ import { verb } from "./dialog.js";
 import { html } from "./dom.js";
 import { callPath } from "./forms.js";
 import {
+  ROWS_MAX,
   badge,
   card,
   failure,
@@ -23,9 +24,6 @@ import {
 } from "./parts.js";
 import { RUN_ORDERS, refusalIn } from "./replies.js";
 import { may } from "./state.js";
-
-/** The runs on a page. */
-const PAGE_RUNS = 50;
 
 /** A node describes so many children of an operation. */
 const CHILDREN_MAX = 100;
@@ -58,7 +56,7 @@ function runList(actor, place) {
     const status = place.parameters.get("status");
     const after = place.parameters.get("after");
     const prefix = place.parameters.get("prefix") ?? "";
-    const paging = { limit: String(PAGE_RUNS), ...(after !== null && { after }) };
+    const paging = { limit: String(ROWS_MAX), ...(after !== null && { after }) };
     const family = ["v1", "groups", actor.name];
     if (status === null) {
       return request([...family, "scan", "summary"], inUrlOrForm({ ...paging, prefix }));
@@ -70,8 +68,10 @@ function runList(actor, place) {
   };
   /** @param {{keys: string[], replies: RunSummary[], next: string | null}} page */
   const render = ({ keys, replies, next }) => {
+    // A run's page keeps the filters, for the way back.
+    const listQuery = Object.fromEntries(place.parameters);
     const rows = replies.map((summary, position) => [
-      link(keyText(keys[position]), viewPath, { key: keys[position] }),
+      link(keyText(keys[position]), viewPath, { ...listQuery, key: keys[position] }),
       statusBadge(summary),
       time(summary.started_at),
       summary.waits_for,
@@ -79,7 +79,7 @@ function runList(actor, place) {
       summary.error,
     ]);
     const heads = ["Key", "Status", "Started", "Waits for", "Until", "Error"];
-    const nextQuery = { ...Object.fromEntries(place.parameters), after: next ?? "" };
+    const nextQuery = { ...listQuery, after: next ?? "" };
     return [
       table(heads, rows, "There is no such run.", keys),
       next !== null && link("Next runs", viewPath, nextQuery),
@@ -247,7 +247,8 @@ function runDetails(actor, place, key) {
     );
     return [overview, scheduleCard(key, run), childrenCard(run), ...operationCards(run)];
   };
-  const back = link("All runs", ["actors", actor.name, "runs"]);
+  const listQuery = Object.fromEntries([...place.parameters].filter(([name]) => name !== "key"));
+  const back = link("All runs", ["actors", actor.name, "runs"], listQuery);
   return html("div", { class: "stack" }, back, live(place.signal, 1000, load, render));
 }
 
