@@ -121,7 +121,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The state of {{ $labels.group }} on {{ $labels.instance }} differs from others"
-          runbook: docs/failures.md#how-a-divergence-is-found
+          runbook: docs/failures.md#repairing-replicas-that-differ
       - alert: ReplicaStopped
         expr: consensus_stopped == 1
         for: 1m
