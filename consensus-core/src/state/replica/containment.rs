@@ -7,10 +7,28 @@ use crate::{
     base::time::Time,
     contract::log::Index,
     state::{
-        containment::{Danger, Guard, Hold, Place},
+        containment::{Danger, Guard, Hold, Place, Tracker},
         reply::encode_reply,
     },
 };
+
+/// Lets `answer` run a query, as [`Replica::query_with_care`] describes.
+pub(super) fn with_care(
+    tracker: Option<&dyn Tracker>,
+    query: &[u8],
+    asked_at: Time,
+    answer: impl FnOnce() -> Reply,
+) -> Option<Reply> {
+    let Some(tracker) = tracker else { return Some(answer()) };
+    match tracker.enter_query(query, asked_at) {
+        Ok(()) => {}
+        Err(Danger::Suspected) => return None,
+        Err(Danger::Shown) => return Some(Err(Rejection::Quarantined)),
+    }
+    let reply = answer();
+    tracker.leave();
+    Some(reply)
+}
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the key and the name of each quarantined call. A single state has the empty key.
@@ -27,15 +45,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Answers a query that was first due at `asked_at`, unless an equal one has harmed a peer.
     /// Returns `None` if the query must wait until that is known.
     pub fn query_with_care(&self, query: &[u8], asked_at: Time) -> Option<Reply> {
-        let Some(tracker) = &self.local.tracker else { return Some(self.query(query)) };
-        match tracker.enter_query(query, asked_at) {
-            Ok(()) => {}
-            Err(Danger::Suspected) => return None,
-            Err(Danger::Shown) => return Some(Err(Rejection::Quarantined)),
-        }
-        let reply = self.query(query);
-        tracker.leave();
-        Some(reply)
+        with_care(self.local.tracker.as_deref(), query, asked_at, || self.query(query))
     }
 
     /// Returns the places of the calls that the group has failed, as far as this replica has seen.

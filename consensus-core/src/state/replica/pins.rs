@@ -19,13 +19,12 @@ use std::{
 };
 
 use super::{
-    AnyReplica, AnyState, GroupCommand, Rejection, Replica, Reply, spans::RegionState,
-    totals::Totals,
+    AnyReplica, AnyState, GroupCommand, Rejection, Replica, Reply, containment::with_care,
+    spans::RegionState, totals::Totals,
 };
 use crate::{
     base::{codec::to_compact, time::Time},
     state::{
-        containment::Danger,
         effects::{EffectQuery, PAGE_LIMIT},
         index::{EntryPage, Lookup, LookupAnswer},
         keyspace::Keyspace,
@@ -173,23 +172,17 @@ impl AnyReplica {
     /// means that the query must wait, as in [`Self::query_with_care`].
     pub(crate) fn query_pin(&mut self, number: u64, query: &[u8], asked_at: Time) -> Option<Reply> {
         let pin = self.local.pins.kept.get_mut(&number)?;
-        let tracker = self.local.tracker.as_deref();
-        match tracker.map_or(Ok(()), |tracker| tracker.enter_query(query, asked_at)) {
-            Ok(()) => {}
-            Err(Danger::Suspected) => return Some(Err(Rejection::Locked)),
-            Err(Danger::Shown) => return Some(Err(Rejection::Quarantined)),
-        }
-        let reply = if self.is_on_disk {
-            pin.query_as_pin(query)
-        } else {
+        let answer = || {
+            if self.is_on_disk {
+                return pin.query_as_pin(query);
+            }
             pin.machine.exchange(&mut self.machine);
             let reply = pin.query_as_pin(query);
             pin.machine.exchange(&mut self.machine);
             reply
         };
-        if let Some(tracker) = tracker {
-            tracker.leave();
-        }
+        let reply = with_care(self.local.tracker.as_deref(), query, asked_at, answer);
+        let reply = reply.unwrap_or(Err(Rejection::Locked));
         pin.read_failure().is_none().then_some(reply)
     }
 
