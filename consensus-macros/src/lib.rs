@@ -503,8 +503,7 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 ///
 ///     /// Gets what `charge` brought, if that is known.
 ///     async fn refund(&self, cx: &SagaCx, charge: Option<&Receipt>) -> Undo {
-///         let refunded = cx.get::<Services>().bank.refund(cx.key().to_string(), charge).await;
-///         StepOutcome::from(refunded).into()
+///         cx.get::<Services>().bank.refund(cx.key().to_string(), charge.cloned()).await.into()
 ///     }
 ///
 ///     /// Runs when both are done; once it is done itself, nothing is undone.
@@ -520,17 +519,17 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 ///
 ///     /// The last step: what it brings is what the saga brings.
 ///     #[step(retriable)]
-///     async fn mail(&self, cx: &SagaCx, ship: &Tracking) -> StepOutcome<Tracking, MailError> {
+///     async fn mail(&self, cx: &SagaCx, ship: &Tracking) -> StepOutcome<Tracking> {
 ///         let mailed = cx.get::<Services>().mail.send(cx.key().to_string(), ship).await;
-///         StepOutcome::from(mailed.map(|()| ship.clone()))
+///         StepOutcome::called(mailed.map(|()| ship.clone()))
 ///     }
 /// }
 /// ```
 ///
-/// `.into()` and `StepOutcome::from` turn every error except the framework's own into `Rejected`,
-/// and a rejected step is not undone. So the example assumes that the errors of its services are
-/// refusals. If your client reports a timeout or a lost connection, return
-/// `StepOutcome::unknown(error)` instead.
+/// The services of this example are replicated actors, whose replies convert with `.into()`: an
+/// `Err` of the actor is `Rejected`, and an error of the framework is `Unknown`. The error of any
+/// other client does not convert. Return `Rejected` only if the service has said no, because such a
+/// step is not undone, and otherwise `StepOutcome::unknown(error)`.
 ///
 /// The type must be `Serialize`, `Deserialize`, `Clone`, `Send`, `Sync` and own its data. The
 /// outputs of steps must be `Serialize`, `Deserialize`, `Send` and `Sync`. The errors of steps must

@@ -160,6 +160,17 @@ class Import(BrowserCase):
         self.assertIn("has no state", node.cli("export", "bank", "states.jsonl", "--key=typo", code=1))
         self.assertEqual(len(lines_of("states.jsonl")), 1)
 
+    def test_integer_keys_are_exported_by_value(self):
+        [node] = start(self.cluster(1, program="mixed"))
+        node.get("/v1/groups/relays/keys/12/commands/pass", {"name": "x"})
+        eventually(lambda: node.query("names", "relays/keys/0"))
+        node.cli("backup", "save", "backup")
+        for bounds, expected in (["--start=2", "--end=11"], range(2, 11)), (["--start=9"], range(9, 13)), (["--key=10"], [10]):
+            node.cli("export", "relays", "live.jsonl", *bounds)
+            run(node.program, "export", "relays", "saved.jsonl", "--from-backup=backup", *bounds)
+            for file in "live.jsonl", "saved.jsonl":
+                self.assertEqual(sorted(int(line["key"]) for line in lines_of(file)), list(expected), (file, bounds))
+
     def test_each_payment_counts_once(self):
         (node,) = self.start_bank()
 

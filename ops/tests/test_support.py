@@ -142,6 +142,8 @@ class Support(BrowserCase):
         follow(page, "refunds")
         page.get_by_label("Key begins with").fill("ba")
         expect(page.get_by_role("row")).to_have_text([re.compile("Key"), re.compile("backcompleted")])
+        follow(page, "back", "All runs")
+        expect(page.get_by_label("Key begins with")).to_have_value("ba")
         follow(page, "back", "refund:back")
         expect(page.get_by_text("Parent: back")).to_be_visible()
         hold(page, "**/queries/describe")
@@ -158,6 +160,9 @@ class Support(BrowserCase):
         self.look(page, "schedule")
         follow(page, "All its runs")
         expect(page.get_by_role("row", name="ada@").first).to_contain_text("completed")
+        follow(page, "Actors", "subscriptions", "Calls")
+        expect(form(page, "start").get_by_label("cron")).to_be_visible()
+        expect(form(page, "start").get_by_label("next")).to_have_count(0)
 
     def test_a_role_gets_only_its_forms(self):
         cli("tls", "init")

@@ -288,7 +288,7 @@ impl Group {
                     "{key:?} is not a key of this family; it must be a value of the key's type, \
                      written as the program prints it, such as 7 instead of 007"
                 );
-                Err(Error::new(Code::InvalidArgument, message))
+                Err(Error::invalid(message))
             }
             Some(_) | None => Ok(()),
         }
@@ -454,7 +454,7 @@ impl Group {
                 self.name_in_errors(),
                 listed(can)
             );
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         self.encode(self.kind.encode_command, operation, call)
             .map(|(command, _)| Ask::Command(command))

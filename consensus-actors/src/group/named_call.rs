@@ -95,5 +95,5 @@ pub(crate) fn invalid_arguments(operation: &Operation, reason: &str) -> Error {
         .collect();
     let wanted = if wanted.is_empty() { "no arguments".to_owned() } else { wanted.join(", ") };
     let message = format!("{reason}; {:?} takes {wanted}", operation.name);
-    Error::new(Code::InvalidArgument, message)
+    Error::invalid(message)
 }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     base::{
-        error::{Code, Error, Result},
+        error::{Error, Result},
         suggest::listed,
     },
     config::sharding::family_or_own_name,
@@ -73,7 +73,7 @@ impl HostedType {
         let families = self.table_families(keyspace);
         let known = listed(families.iter().map(String::as_str));
         let message = format!("{keyspace:?} is a keyspace; name one of its tables: {known}");
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     }
 }
 

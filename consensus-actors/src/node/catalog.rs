@@ -125,14 +125,14 @@ impl Catalog {
                     "{name:?} has a state for each key, and the key is missing; use \
                      /v1/groups/{name}/keys/KEY/commands/COMMAND, or `--key`"
                 );
-                Err(Error::new(Code::InvalidArgument, message))
+                Err(Error::invalid(message))
             }
             (None, Some(_)) => {
                 let message = match find(name)?.kind.has_keys {
                     true => format!("{name:?} is one group of a family; name the family"),
                     false => format!("{name:?} has a single state, so leave out the key"),
                 };
-                Err(Error::new(Code::InvalidArgument, message))
+                Err(Error::invalid(message))
             }
             (None, None) => find(name),
         }

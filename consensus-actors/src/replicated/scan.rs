@@ -50,6 +50,9 @@ const COSTLY_ROUNDS_MAX: usize = 12;
 /// A gate counts each scan as a call of this size.
 const SCAN_WEIGHT_BYTES: usize = 384;
 
+/// Stands for the range of a lookup or a feed at the gate, since each asks all regions.
+pub(super) const ALL_REGIONS: u32 = 0;
+
 /// How many groups a scan asks at a time. Each answers with up to 1 MiB, or with one reply.
 pub(crate) const GROUPS_AT_ONCE: usize = 16;
 
@@ -195,7 +198,7 @@ pub(crate) fn check_deleted_prefix(prefix: &str) -> Result {
     if prefix.is_empty() {
         let message =
             "an empty prefix would delete the whole family; give the beginning of the keys";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     Ok(())
 }
@@ -207,7 +210,7 @@ pub(crate) fn check_limit(keys: usize) -> Result {
     let message = format!(
         "a page has 1 to {PAGE_KEYS_MAX} keys or items; ask for further pages with `after`"
     );
-    Err(Error::new(Code::InvalidArgument, message))
+    Err(Error::invalid(message))
 }
 
 /// Returns how many keys to ask of each group for a page of `limit`. Hashing spreads keys evenly, so

@@ -172,7 +172,7 @@ impl Sagas {
             let message = format!(
                 "the saga has no step {step:?}, or its definition is not registered on this node"
             );
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         };
         self.order(id, Order::Skip(found.id), reason).await
     }
@@ -254,7 +254,7 @@ impl Sagas {
             let message = format!(
                 "give a reason of 1 to {REASON_BYTES_MAX} bytes; it is stored in the saga's log"
             );
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         let command = OperatorCommand { saga, order, reason: reason.to_owned() };
         let wanting = Source::Framework.scope(self.client.apply(&Command::Want(command)));

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     answers::{SagaDetails, SagaRecord, SagaRow, SagaStep, StepRequest},
     base::{
-        error::{Code, Error, Result},
+        error::{Error, Result},
         json::to_value,
     },
 };
@@ -23,7 +23,7 @@ pub(crate) fn read_id(text: &str) -> Result<SagaId> {
     let id = if text.len() == 32 { u128::from_str_radix(text, 16).ok() } else { None };
     id.map(SagaId).ok_or_else(|| {
         let message = format!("{text:?} is not the id of a saga, which has 32 hexadecimal digits");
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 

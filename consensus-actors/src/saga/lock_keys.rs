@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::error::{Code, Error, Result};
+use crate::base::error::{Error, Result};
 
 /// The maximum number of keys of a saga.
 const KEYS_MAX: usize = 16;
@@ -41,8 +41,8 @@ impl LockKeys {
         Self { keys: keys.into_iter().map(Into::into).collect(), refuses: false }
     }
 
-    /// Returns keys for a saga that is refused with [`Code::KeyHeld`] if another saga holds one of
-    /// them or waits for it.
+    /// Returns keys for a saga that is refused with [`Code::KeyHeld`](crate::Code::KeyHeld) if
+    /// another saga holds one of them or waits for it.
     pub fn or_refused<K: Into<String>>(keys: impl IntoIterator<Item = K>) -> Self {
         Self { refuses: true, ..Self::waiting(keys) }
     }
@@ -65,6 +65,6 @@ impl LockKeys {
             "a saga holds up to {KEYS_MAX} keys of up to {KEY_BYTES_MAX} bytes; name fewer, or \
              shorter ones"
         );
-        Err(Error::new(Code::InvalidArgument, message))
+        Err(Error::invalid(message))
     }
 }

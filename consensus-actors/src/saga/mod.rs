@@ -67,8 +67,7 @@
 //! ```
 //!
 //! Return `Rejected` only if the service has refused the request, because a rejected step is not
-//! undone. `.into()` recognizes timeouts and broken connections only in the error types that
-//! [`StepOutcome`]'s conversion names, and turns any other error into `Rejected`.
+//! undone. After any other error, such as a timeout, return [`StepOutcome::unknown`].
 //!
 //! `node.sagas("orders").register::<PlaceOrder>().await?` hosts a group that replicates the logs of
 //! all sagas, under any protocol except `eventual`. The leader of the group carries out the sagas.

@@ -22,6 +22,11 @@ pub struct Schemas {
     pub(crate) operations: SortedMap<(bool, &'static str), Value>,
 }
 
+/// Returns the name of the type to which a schema refers, if it is a reference.
+fn component_name(schema: &Value) -> Option<&str> {
+    schema["$ref"].as_str()?.rsplit('/').next()
+}
+
 impl Schemas {
     /// Creates schemas whose named types end with `suffix`. Arguments and replies have their own,
     /// since a field that callers may leave out is still part of each reply.
@@ -42,6 +47,19 @@ impl Schemas {
         self.schema(&format)
     }
 
+    /// Returns the schema of a struct, and removes these optional fields from its definition.
+    #[cfg(feature = "workflows")]
+    pub(crate) fn of_struct_without<T: DeserializeOwned>(&mut self, fields: &[&str]) -> Value {
+        let schema = self.of_type::<T>();
+        let definition = component_name(&schema).and_then(|name| self.components.get_mut(name));
+        if let Some(Value::Object(properties)) =
+            definition.and_then(|object| object.get_mut("properties"))
+        {
+            properties.retain(|name, _| !fields.contains(&name.as_str()));
+        }
+        schema
+    }
+
     /// Returns the schema of events.
     pub(crate) fn of_events(&mut self, events: super::EventType) -> Value {
         let format = (events.trace)(&mut self.traces);
@@ -50,8 +68,7 @@ impl Schemas {
 
     /// Returns the definition of a named type in place of a reference to it.
     pub(crate) fn resolved(&self, schema: Value) -> Value {
-        let name = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next());
-        let definition = name.and_then(|name| self.components.get(name));
+        let definition = component_name(&schema).and_then(|name| self.components.get(name));
         definition.cloned().unwrap_or(schema)
     }
 

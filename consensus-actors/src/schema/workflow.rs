@@ -29,38 +29,51 @@ pub(crate) fn check(
     super::check(&format!("{MARK} {name}"), LockedType(program), Vec::new(), file);
 }
 
+const UNTIL_UPDATED: &str = "a run that gets it is stuck while a node of the earlier release leads";
+
+const OMITTED: &str = "`#[serde(default, skip_serializing_if = \"consensus_actors::is_default\")]`";
+
+const NEW_SIGNAL: &str =
+    "the function receives it only where `flow.version()` is new, or in a `select`";
+
+const NOW_REQUIRED: &str = "stored runs may not have it: mark it `#[serde(default)]` again";
+
+const WIDER: &str =
+    "values that the earlier release cannot read are used only after all nodes are updated";
+
+const UNREADABLE: &str = "runs that have stored it would be stuck: keep it, with `#[serde(rename)]` \
+                          if you have renamed it; once no such run is left, use \
+                          `UPDATE_STATE_LOCK=force`";
+
 /// Judges a line that differs.
 pub(super) fn judge(key: &Key, old: Option<&str>, new: Option<&str>) -> (Verdict, String) {
-    const UNTIL_UPDATED: &str =
-        "a run that gets it is stuck while a node of the earlier release leads";
-    const OMITTED: &str =
-        "`#[serde(default, skip_serializing_if = \"consensus_actors::is_default\")]`";
-    let plain = |text: &'_ str| text.strip_suffix(OPTIONAL).unwrap_or(text).to_owned();
-    let (verdict, why) = match (key, old, new) {
-        (Key::Field(..), None, Some(new)) if !new.ends_with(OPTIONAL) => {
+    let Some(old) = old else { return judge_added(key, new.unwrap_or_default()) };
+    let (verdict, why) = match new {
+        Some(new) if old.ends_with(OPTIONAL) && !new.ends_with(OPTIONAL) => {
+            (Verdict::Unsafe, NOW_REQUIRED)
+        }
+        Some(new) if reads_all_values(old, new) => (Verdict::SafeIf, WIDER),
+        Some(_) | None => (Verdict::Unsafe, UNREADABLE),
+    };
+    (verdict, why.to_owned())
+}
+
+fn judge_added(key: &Key, new: &str) -> (Verdict, String) {
+    match key {
+        Key::Field(..) if !new.ends_with(OPTIONAL) => {
             (Verdict::Unsafe, format!("stored runs do not have it: mark it {OMITTED}"))
         }
-        (Key::Field(..), None, _) => {
-                        (Verdict::SafeIf, format!("it has {OMITTED}; {UNTIL_UPDATED}"))
+        Key::Field(..) => (Verdict::SafeIf, format!("it has {OMITTED}; {UNTIL_UPDATED}")),
+        Key::Argument(..) => (Verdict::SafeIf, NEW_SIGNAL.to_owned()),
+        _ => {
+            let why = format!("it is used only after all nodes are updated; {UNTIL_UPDATED}");
+            (Verdict::SafeIf, why)
         }
-        (Key::Argument(..), None, _) => {
-            let why = "the function receives it only where `flow.version()` is new, or in a `select`";
-            (Verdict::SafeIf, why.to_owned())
-        }
-        (_, None, _) => {
-            (Verdict::SafeIf, format!("it is used only after all nodes are updated; {UNTIL_UPDATED}"))
-        }
-        (_, Some(old), Some(new)) if old.ends_with(OPTIONAL) && !new.ends_with(OPTIONAL) => {
-            (Verdict::Unsafe, "stored runs may not have it: mark it `#[serde(default)]` again".to_owned())
-        }
-        (_, Some(old), Some(new)) if plain(old) == plain(new) || is_wider(&plain(old), &plain(new)) => {
-            (Verdict::SafeIf, "values that the earlier release cannot read are used only after all nodes are updated".to_owned())
-        }
-        (_, Some(_), _) => {
-            let why = "runs that have stored it would be stuck: keep it, with `#[serde(rename)]` if you \
-                       have renamed it; once no such run is left, use `UPDATE_STATE_LOCK=force`";
-            (Verdict::Unsafe, why.to_owned())
-        }
-    };
-    (verdict, why)
+    }
+}
+
+/// Returns whether the type `new` can read each value of the type `old`.
+fn reads_all_values(old: &str, new: &str) -> bool {
+    let [old, new] = [old, new].map(|text| text.strip_suffix(OPTIONAL).unwrap_or(text));
+    old == new || is_wider(old, new)
 }

@@ -436,7 +436,7 @@ pub(super) fn foreign_call() -> Error {
     let message = "a transaction needs calls to groups that are not eventual; their clients must \
                    all come from `node.host` or `node.family`, or all from `connect` with the same \
                    addresses";
-    Error::new(Code::InvalidArgument, message)
+    Error::invalid(message)
 }
 
 /// Returns a hash of the calls of a transaction. Its idempotency key is valid for them only.

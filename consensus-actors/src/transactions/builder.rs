@@ -385,7 +385,7 @@ impl<T> Transaction<T> {
         if self.key.is_some() || self.scope.is_some() {
             let message = "a workflow gives its transactions their idempotency keys; leave out \
                            `.key(..)` and `.scope(..)`";
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         let calls = self.calls.as_mut().map_err(|error| error.clone())?;
         calls.push(planned(mark)?);
@@ -499,7 +499,7 @@ pub(crate) async fn run(
         let message = "a transaction needs a group that stores the decision; begin it with the \
                        client of one: `hits.client().transaction()`, or choose a protocol that \
                        needs no group: `.protocol(CommitProtocol::PaxosCommit)`";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     };
     if home.remote().is_some() {
         return remote_call(home, calls, key, timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX))?
@@ -573,7 +573,7 @@ async fn run_without_group(
     if key.is_some() {
         let message = "idempotency keys are stored in groups; leave out `.protocol(..)`, and begin \
                        the transaction with the client of a group";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     let services = match home {
         Home::Node(services) => services,

@@ -75,13 +75,13 @@ pub(super) fn key_of_step(calls: &[PlannedCall]) -> Result<Option<StepKey>> {
 pub(crate) fn unchanged_scope() -> Error {
     let message = "no command of the transaction changes the scope of its idempotency key; name a \
                    state that it changes, such as the account that pays";
-    Error::new(Code::InvalidArgument, message)
+    Error::invalid(message)
 }
 
 pub(crate) fn two_scopes() -> Error {
     let message =
         "the idempotency key has two scopes; set either `scope` or `transitional_scope`, once";
-    Error::new(Code::InvalidArgument, message)
+    Error::invalid(message)
 }
 
 /// Returns whether all groups of a transaction can take its key. A node that has just started does

@@ -7,7 +7,7 @@ use consensus_core::{GroupId, WallTime, msgpack::read_value, transaction::Transa
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     group::calls::encoding::encode_outcome,
 };
 
@@ -51,14 +51,14 @@ impl Vote {
 /// Decodes the request of a branch.
 ///
 /// # Errors
-/// [`Code::InvalidArgument`] if the request has another type.
+/// [`Code::InvalidArgument`](crate::Code::InvalidArgument) if the request has another type.
 pub fn decode_request<T: DeserializeOwned>(request: &[u8]) -> Result<T> {
     read_value(request).map_err(|error| {
         let message = format!(
             "the request to the participant cannot be decoded: {error}; use the same type where \
              the transaction begins"
         );
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 

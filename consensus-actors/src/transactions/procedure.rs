@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     base::{
-        error::{Code, Error, Result},
+        error::{Error, Result},
         json,
     },
     group::calls::{
@@ -66,13 +66,14 @@ pub(super) fn is_procedure(group: &HostedGroupInfo, call: &Call) -> bool {
 
 /// Checks the calls to keyspaces. Returns the position of the procedure, if there is one.
 pub(super) fn find_procedure(calls: &[PlannedCall]) -> Result<Option<usize>> {
-    let invalid = |message: &str| Err(Error::new(Code::InvalidArgument, message));
     let position = calls.iter().position(PlannedCall::is_procedure);
     let procedure = position.and_then(|position| calls[position].key_in_keyspace());
     for (at, call) in calls.iter().enumerate() {
         // A workflow adds a call that marks its run.
         if position.is_some_and(|position| at > position) && !call.is_for_workflow() {
-            return invalid("a procedure must be the last call of its transaction; move it there");
+            return Err(Error::invalid(
+                "a procedure must be the last call of its transaction; move it there",
+            ));
         }
         let Some((group, stored)) = call.key_in_keyspace() else { continue };
         let (table, key) = split_table(&stored);
@@ -81,19 +82,19 @@ pub(super) fn find_procedure(calls: &[PlannedCall]) -> Result<Option<usize>> {
             continue;
         }
         if table.is_empty() {
-            return invalid(
+            return Err(Error::invalid(
                 "a query of a partition cannot be part of a transaction; query single states, or \
                  read them in a procedure",
-            );
+            ));
         }
         if let Some((home, partition)) = &procedure
             && home.id == group.id
             && partition_of(partition.as_bytes()) == partition_of(stored.as_bytes())
         {
-            return invalid(
+            return Err(Error::invalid(
                 "an earlier call goes to the procedure's own partition, and the procedure would \
                  not see its changes; let the procedure make them",
-            );
+            ));
         }
     }
     Ok(position)
@@ -104,7 +105,7 @@ pub(super) fn key_of_procedure(key: CallersKey, position: usize) -> Result<Calle
     if key.scope.is_some_and(|scope| scope.call != position || scope.is_transitional) {
         let message = "the idempotency key belongs to the partition of the procedure; leave out \
                        the scope";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     Ok(CallersKey { scope: Some(Scope { call: position, is_transitional: false }), ..key })
 }
@@ -122,7 +123,7 @@ pub(super) fn check_input(branch: &Branch, replies: &[u8]) -> Result {
             "the procedure cannot read the replies of the earlier calls: {reason}; its \
              `#[arg(replies)]` must be a `Vec` of what their methods return"
         );
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 

@@ -153,7 +153,7 @@ fn keeper_of_key(call: &Call<()>) -> Result<Option<HostedGroupInfo>> {
              eventual group, or a client from `connect`, in a step"
         }
     };
-    Err(Error::new(Code::InvalidArgument, reason))
+    Err(Error::invalid(reason))
 }
 
 async fn attempt_call(

@@ -18,7 +18,7 @@ use super::{
     values::read_stored,
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     replicated::family::Family,
 };
 
@@ -103,7 +103,7 @@ impl Flow {
         let mut request = Request::new(Kind::Children, name, None);
         if self.replay.is_beyond_history() {
             let encoded = children.iter().map(|(key, input)| {
-                let blame = |error: Error| invalid(format!("{key:?}: {}", error.message()));
+                let blame = |error: Error| Error::invalid(format!("{key:?}: {}", error.message()));
                 let checked = encode_input(input).map_err(blame)?;
                 Ok((key.clone(), checked))
             });
@@ -126,10 +126,14 @@ impl Flow {
         bond: Bond,
     ) -> Result<Launch> {
         if runs.hosted_roots().next().is_none() {
-            return Err(invalid("their family must come from `node.family`, not from `connect`"));
+            return Err(Error::invalid(
+                "their family must come from `node.family`, not from `connect`",
+            ));
         }
         if self.key().len() > PARENT_KEY_BYTES_MAX {
-            return Err(invalid(format!("a parent's key may have {PARENT_KEY_BYTES_MAX} bytes")));
+            return Err(Error::invalid(format!(
+                "a parent's key may have {PARENT_KEY_BYTES_MAX} bytes"
+            )));
         }
         check_children(&children)?;
         let assignment = &self.replay.assignment;
@@ -148,7 +152,9 @@ impl Flow {
             ignores_endings: matches!(bond, Bond::Schedule { .. }),
         };
         if history.result_bytes() + launch.bytes_of_outcome() > RESULT_BYTES_MAX {
-            return Err(invalid("the history has no room for them; call `flow.restart` before"));
+            return Err(Error::invalid(
+                "the history has no room for them; call `flow.restart` before",
+            ));
         }
         Ok(launch)
     }
@@ -159,7 +165,7 @@ fn check_children(children: &[(String, Bytes)]) -> Result {
     let sizes = children.iter().map(|(key, input)| key.len() + input.len() + PAIR_BYTES);
     let bytes: usize = sizes.sum();
     if count > CHILDREN_MAX || bytes > LAUNCH_BYTES_MAX {
-        return Err(invalid(format!(
+        return Err(Error::invalid(format!(
             "they are {count}, with {bytes} bytes of keys and inputs, and the limits are \
              {CHILDREN_MAX} and {LAUNCH_BYTES_MAX}; let each child start a share of them"
         )));
@@ -167,10 +173,12 @@ fn check_children(children: &[(String, Bytes)]) -> Result {
     let mut keys = BTreeSet::new();
     for (key, _) in children {
         if key.len() > STATE_KEY_BYTES_MAX {
-            return Err(invalid(format!("a key may have {STATE_KEY_BYTES_MAX} bytes")));
+            return Err(Error::invalid(format!("a key may have {STATE_KEY_BYTES_MAX} bytes")));
         }
         if !keys.insert(key) {
-            return Err(invalid(format!("two have the key {key:?}; give each child its own")));
+            return Err(Error::invalid(format!(
+                "two have the key {key:?}; give each child its own"
+            )));
         }
     }
     Ok(())
@@ -191,8 +199,4 @@ fn read_ending<C: Workflow>(recorded: Option<Ending<Bytes>>) -> Result<Ending<C:
             read_stored(&output, true).map_err(unreadable)
         }),
     }
-}
-
-fn invalid(reason: impl Into<String>) -> Error {
-    Error::new(Code::InvalidArgument, reason.into())
 }

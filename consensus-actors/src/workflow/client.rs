@@ -17,7 +17,7 @@ use super::{
     view::{Description, Status, Summary},
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     group::calls::{
         call::{Call, MayRefuse, Reads},
         encoding::{decode, encode},
@@ -123,9 +123,8 @@ impl<W: Workflow> RunClient<W> {
     /// Gives a failing step or a stuck or held operation this result, instead of carrying it out.
     /// If the run is stuck on the signal at this position, it drops that and waits for the next one.
     pub fn skip(&self, position: usize, result: &impl Serialize) -> Call<Result<Receipt, Refusal>> {
-        let json = serde_json::to_string(result).map_err(|error| {
-            Error::new(Code::InvalidArgument, format!("the result is not JSON: {error}"))
-        });
+        let json = serde_json::to_string(result)
+            .map_err(|error| Error::invalid(format!("the result is not JSON: {error}")));
         self.send(json.map(|result| Command::Skip { position, result }))
     }
 
@@ -159,7 +158,8 @@ impl<W: Workflow> RunClient<W> {
     /// the run.
     ///
     /// # Errors
-    /// [`Code::UnknownRun`], and the errors of a [watch](Call::watch). You can then wait again.
+    /// [`Code::UnknownRun`](crate::Code::UnknownRun), and the errors of a [watch](Call::watch).
+    /// You can then wait again.
     pub async fn wait(&self) -> Result<Ending<W::Output>> {
         wait_for_end(&self.0.sink()).await?.try_map(|output| decode(&output))
     }
@@ -189,7 +189,7 @@ fn check_signal(
         let message = format!(
             "the workflow cannot read this as its signal {name:?}; see its `SIGNALS`: {error}"
         );
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 

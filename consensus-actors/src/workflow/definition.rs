@@ -15,7 +15,7 @@ use super::{
 use crate::{
     base::{
         arguments::RawArgument,
-        error::{Code, Error, Result},
+        error::{Error, Result},
     },
     schema::{self, EventType, Schemas, deterministic::Deterministic},
 };
@@ -48,6 +48,10 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
     #[doc(hidden)]
     const REPLACES_ENDED_RUN: bool = false;
 
+    /// The fields of the input that only the function sets, for its restarts. Tools do not offer them.
+    #[doc(hidden)]
+    const OWN_FIELDS: &'static [&'static str] = &[];
+
     /// Returns how many operations with this name each group of the family runs. Default: 64 at once.
     fn limits(name: &str) -> Limits {
         let _ = name;
@@ -57,7 +61,8 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
     /// Checks an input before `start` or [`Flow::child`] sends it. The message `Start` is not checked.
     ///
     /// # Errors
-    /// What is wrong with the input. The caller gets it with [`Code::InvalidArgument`].
+    /// What is wrong with the input. The caller gets it with
+    /// [`Code::InvalidArgument`](crate::Code::InvalidArgument).
     fn check_input(&self) -> Result<(), String> {
         Ok(())
     }
@@ -93,7 +98,7 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
 
 /// Checks an input, and encodes it as a run stores it.
 pub(super) fn encode_input<W: Workflow>(input: &W) -> Result<Bytes> {
-    input.check_input().map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+    input.check_input().map_err(|reason| Error::invalid(reason))?;
     encode_value(input)
 }
 

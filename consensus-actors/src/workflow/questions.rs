@@ -70,7 +70,8 @@ impl<T: Serialize + DeserializeOwned, A> From<Question<T, A>> for Signal<(T, Ask
     }
 }
 
-/// The caller who waits for [`Flow::answer`]. It can be a part of the input of a restart.
+/// Stands for the caller of a question, who waits until you pass this to [`Flow::answer`]. To answer
+/// after a restart, put it in the input that you give [`Flow::restart`].
 #[derive(Serialize, Deserialize)]
 #[serde(transparent, bound = "")]
 #[must_use = "the caller waits until `flow.answer` gets this"]

@@ -220,5 +220,5 @@ pub(crate) fn unknown_run() -> Error {
 }
 
 pub(crate) fn not_a_workflow(name: &str) -> Error {
-    Error::new(Code::InvalidArgument, format!("{name:?} is not a workflow; name a family of runs"))
+    Error::invalid(format!("{name:?} is not a workflow; name a family of runs"))
 }

@@ -22,7 +22,7 @@ use super::{
     view::RunName,
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     node::Node,
     replicated::family::Family,
     schema::deterministic::{Deterministic, SeenTypes},
@@ -174,6 +174,7 @@ impl<W: Workflow + Clone> Workflow for Schedule<W> {
         ..Self::CHANGE.declared()
     }];
     const REPLACES_ENDED_RUN: bool = true;
+    const OWN_FIELDS: &'static [&'static str] = &["next", "change"];
 
     fn check_input(&self) -> Result<(), String> {
         if self.next.is_some() || self.change.is_some() {
@@ -220,12 +221,11 @@ struct Calendar {
 
 impl Calendar {
     fn new(cron: &str, zone: &str) -> Result<Self> {
-        let invalid = |message: String| Error::new(Code::InvalidArgument, message);
         // As in Vixie cron, a time without a wildcard occurs once on a day on which the clocks change.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
         let parser = parser.year(Year::Disallowed).build();
         let cron = parser.parse(cron).map_err(|error| {
-            invalid(format!(
+            Error::invalid(format!(
                 "{cron:?} is no cron expression ({error}); write minute, hour, day, month and \
                  weekday, as in \"0 9 1 * *\""
             ))
@@ -233,7 +233,7 @@ impl Calendar {
         // The machines may have other rules, each its own.
         let known = TimeZoneDatabase::bundled().get(zone).ok().filter(|zone| !zone.is_unknown());
         let zone = known.ok_or_else(|| {
-            invalid(format!(
+            Error::invalid(format!(
                 "{zone:?} is no time zone; use a name such as \"Europe/Berlin\" or \"UTC\""
             ))
         })?;

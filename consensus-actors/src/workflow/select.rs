@@ -13,7 +13,7 @@ use super::{
 };
 use crate::base::{
     duration::IntoDuration,
-    error::{Code, Error, Result},
+    error::{Error, Result},
 };
 
 /// Reads the value of a signal, and turns it into an event.
@@ -63,17 +63,18 @@ impl<'a, E> Select<'a, E> {
     }
 
     fn request(&self) -> Result<Request<'static>> {
-        let invalid = |reason: String| Err(Error::new(Code::InvalidArgument, reason));
         if self.timers.len() > 1 || !(1..=SELECTED_SIGNALS_MAX).contains(&self.signals.len()) {
-            return invalid(format!(
+            return Err(Error::invalid(format!(
                 "give it 1 to {SELECTED_SIGNALS_MAX} signals, and at most one time"
-            ));
+            )));
         }
         let deadline = self.timers.first().map(|(deadline, _)| deadline.clone()).transpose()?;
         let mut request = Request::new(Kind::Select, "", deadline);
         for (name, _) in &self.signals {
             if request.signals.iter().any(|earlier| earlier == name) {
-                return invalid(format!("it has the signal {name:?} twice; remove one"));
+                return Err(Error::invalid(format!(
+                    "it has the signal {name:?} twice; remove one"
+                )));
             }
             request.signals.push((*name).to_owned());
         }

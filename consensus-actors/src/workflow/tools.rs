@@ -20,7 +20,7 @@ use super::{
 use crate::{
     base::{
         arguments::{Arguments, RawArgument, read_argument},
-        error::{Code, Error, Result},
+        error::{Error, Result},
         json,
         suggest::listed,
     },
@@ -133,18 +133,14 @@ pub(super) fn encode_argument<T: Serialize + DeserializeOwned>(
     name: &str,
     value: RawArgument<'_>,
 ) -> Result<Bytes> {
-    let Strict::<T>(value) = read_argument(name, value).map_err(invalid)?;
+    let Strict::<T>(value) = read_argument(name, value).map_err(Error::invalid)?;
     encode_value(&value)
 }
 
 /// Does the same for the input of a workflow, which may refuse it.
 pub(super) fn read_input<W: Workflow>(name: &str, value: RawArgument<'_>) -> Result<Bytes> {
-    let Strict::<W>(input) = read_argument(name, value).map_err(invalid)?;
+    let Strict::<W>(input) = read_argument(name, value).map_err(Error::invalid)?;
     encode_input(&input)
-}
-
-fn invalid(reason: String) -> Error {
-    Error::new(Code::InvalidArgument, reason)
 }
 
 /// What tools need of a workflow's types.
@@ -160,7 +156,7 @@ impl Types {
     fn of<W: Workflow>() -> Self {
         Self {
             encode_input: read_input::<W>,
-            input_schema: Schemas::of_type::<W>,
+            input_schema: |schemas| schemas.of_struct_without::<W>(W::OWN_FIELDS),
             output_schema: Schemas::of_type::<W::Output>,
             signals: W::SIGNALS,
             keep_for: W::KEEP_FOR,
@@ -170,7 +166,7 @@ impl Types {
     /// Also returns whether the command may share an entry of the log.
     fn encode_command(&self, operation: &Operation, call: &NamedCall<'_>) -> Result<(Bytes, bool)> {
         let Some(key) = call.state else {
-            return Err(invalid("a run has a key; call the family, and name the key".to_owned()));
+            return Err(Error::invalid("a run has a key; call the family, and name the key"));
         };
         let command = match (operation.name, &sorted_by_name(&call.arguments)[..]) {
             ("start", &[("input", input)]) => Command::start((self.encode_input)("input", input)?),
@@ -185,8 +181,8 @@ impl Types {
             ("skip", &[("position", position), ("result", result)]) => {
                 let (RawArgument::Json(result) | RawArgument::Text(result)) = result;
                 json::check(result.as_bytes())
-                    .map_err(|error| invalid(format!("`result` is not JSON: {error}")))?;
-                let position = read_argument("position", position).map_err(invalid)?;
+                    .map_err(|error| Error::invalid(format!("`result` is not JSON: {error}")))?;
+                let position = read_argument("position", position).map_err(Error::invalid)?;
                 Command::Skip { position, result: result.to_owned() }
             }
             ("abandon", []) => Command::Abandon { keep_for: self.keep_for },
@@ -216,7 +212,7 @@ impl Types {
         }
         let kind = if is_question { "question" } else { "signal" };
         let declared = listed(self.declared(is_question).map(|signal| signal.name));
-        Err(invalid(format!(
+        Err(Error::invalid(format!(
             "the {kind} is unknown or missing; give exactly one, as in {{\"approval\":true}}; those in \
              the workflow's `SIGNALS` are: {declared}"
         )))

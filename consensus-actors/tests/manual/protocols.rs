@@ -1,4 +1,4 @@
-//! The snippets of the pages in `docs/protocols`.
+//! The snippets of `docs/eventual.md`.
 
 use consensus_actors::{eventual::*, prelude::*};
 

@@ -1,4 +1,4 @@
-//! Moves the states of a family into a keyspace while the service runs. `docs/partitions.md` quotes
+//! Moves the states of a family into a keyspace while the service runs. `docs/partitions.md` links to
 //! this file.
 
 use consensus_actors::{Family, Keyspace, MemoryCluster, Result, prelude::*};

@@ -77,6 +77,42 @@ async fn logs_are_exported() -> Result {
     let expected =
         counts.map(|(key, count)| (0..count).map(move |number| json!([key, number.to_string()])));
     assert!(exported.into_iter().eq(expected.into_iter().flatten()));
+    let damaged = post(&server, "/v1/groups/tills/export/log?after=d", Value::Null).1;
+    assert_eq!(damaged["code"], "CX150", "{damaged}");
+    Ok(())
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = u8, log = u32)]
+struct Meter {}
+
+#[replicated]
+impl Meter {
+    #[command]
+    fn tick(&mut self, count: u32, cx: &mut Cx<Self>) {
+        (0..count).for_each(|number| cx.append(number));
+    }
+}
+
+// Goal: an export of logs compares integer keys by their values, also where a page ends.
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_of_integer_keys_are_exported() -> Result {
+    let server = Server::start();
+    let meters = server.node.family::<Meter>("meters").groups(2).await?;
+    for key in [1, 9, 10, 11, 100] {
+        meters.at(key).tick(1_100).await?;
+    }
+    let mut keys = Vec::new();
+    let mut after = String::new();
+    loop {
+        let path = format!("/v1/groups/meters/export/log?start=2&end=100&limit=2{after}");
+        let page = post(&server, &path, Value::Null).1;
+        let items = page["items"].as_array().unwrap_or_else(|| panic!("{page}"));
+        keys.extend(items.iter().map(|item| item["key"].clone()));
+        let Some(next) = page["next"].as_str() else { break };
+        after = format!("&after={}", next.replace('\0', "%00"));
+    }
+    assert_eq!(keys, ["9", "10", "11"].map(|key| vec![json!(key); 1_100]).concat());
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     answers::{Interface, Keys, Problem, Reply, to_json},
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     replicated::scan::check_deleted_prefix,
 };
 
@@ -37,16 +37,16 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
         None => http::path(&["v1", "groups", group, kind, name]),
     };
     // An unknown name is sent as a command, and the node's error lists the known names.
-    let mut headers = options.headers().map_err(|text| Error::new(Code::InvalidArgument, text))?;
+    let mut headers = options.headers().map_err(|text| Error::invalid(text))?;
     let (status, body) = if queries.iter().any(|query| query.name == *name) {
         if options.write.is_some() {
             let message = format!("{name:?} is a query, and --write applies to commands only");
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         http::read(addr, &path("queries"), &options.arguments, &headers, time_limit)?
     } else if options.read.is_some() {
         let message = format!("{name:?} is not a query, and --read applies to queries only");
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     } else {
         headers.extend(options.idempotency_key.clone().map(|key| ("Idempotency-Key", key)));
         http::command(addr, &path("commands"), &options.arguments, &headers, time_limit)?

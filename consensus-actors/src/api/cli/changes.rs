@@ -62,9 +62,7 @@ pub(super) fn changes(options: &Changes) -> Result<ExitCode> {
         Some(file) if file.try_exists()? => Some(read_text(file, "name another file")?),
         Some(_) | None => None,
     };
-    // A wrong address is noticed here, without any patience.
-    let node = target.address()?;
-    http::get(&node, "/v1/groups", &[])?;
+    let node = target.reach()?;
     let mut form = http::parameters(&[("wait", (!once).then(|| WAIT.to_owned()))]);
     form.extend(arguments.iter().map(|(name, value)| (format!("arg.{name}"), value.clone())));
     for page in read_ahead(node, path, form, saved.clone()) {

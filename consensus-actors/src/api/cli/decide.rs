@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     answers::Decided,
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
 };
 
 /// Decides on a value, or shows the decided one. Returns exit code 0 with the value, 1 if there is
@@ -25,10 +25,7 @@ pub(super) fn decide(options: &options::Decide) -> Result<ExitCode> {
         Some(text) => {
             let value = match crate::base::json::read(text.as_bytes()) {
                 Err(error) if error.is_data() => {
-                    return Err(Error::new(
-                        Code::InvalidArgument,
-                        format!("{error}; name it once"),
-                    ));
+                    return Err(Error::invalid(format!("{error}; name it once")));
                 }
                 read => read.unwrap_or_else(|_| Value::from(text.as_str())),
             };

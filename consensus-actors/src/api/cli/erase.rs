@@ -18,10 +18,7 @@ use super::{
     progress::Ticker,
     say, warn,
 };
-use crate::{
-    answers::Erasure,
-    base::error::{Code, Error, Result},
-};
+use crate::{answers::Erasure, base::error::Result};
 
 /// The pause before a node that has not answered is called again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -54,8 +51,7 @@ pub(super) fn erase(options: &Erase) -> Result<ExitCode> {
     if !options.yes && !is_confirmed(&effect)? {
         return Ok(ExitCode::FAILURE);
     }
-    // A wrong address is noticed here. Later, a node that does not answer may be restarting.
-    http::get(&address, "/v1/groups", &[])?;
+    options.target.reach()?;
     let began = Instant::now();
     let mut ticker = Ticker::new();
     let mut cursor = None;
@@ -79,10 +75,6 @@ pub(super) fn erase(options: &Erase) -> Result<ExitCode> {
                 let erasure: Erasure = typed(&body)?;
                 cursor = erasure.next;
                 erasure.waiting_for.join("\n")
-            }
-            Ok((404, _)) => {
-                let message = "the node's release cannot erase; update all nodes to 0.1.4 or later";
-                return Err(Error::new(Code::NotYet, message));
             }
             Ok((status, body)) if !http::is_passing(status) => {
                 return Ok(print_error(&body, options.target.output));

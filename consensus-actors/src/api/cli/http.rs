@@ -197,7 +197,8 @@ pub(super) fn post_patiently<T: DeserializeOwned>(
             Err(error) => (no_node_error(node, &error), true),
         };
         if error.code() == Code::UnknownPath {
-            let message = "the node's release lacks this; update it, or export with --from-backup";
+            let message =
+                "the node's release lacks this; update it, or call a node that is updated";
             return Err(Error::new(Code::NotYet, message));
         }
         if !may_pass || began.elapsed() >= PATIENCE {

@@ -24,6 +24,14 @@ impl Target {
         self.endpoint(self.given_address())
     }
 
+    /// Returns the node once it has answered. A wrong address is thus noticed at once, although later
+    /// requests wait for a node that restarts.
+    pub(super) fn reach(&self) -> Result<Endpoint> {
+        let node = self.address()?;
+        super::http::get(&node, "/v1/groups", &[])?;
+        Ok(node)
+    }
+
     /// Returns the nodes to call, for a subcommand that takes a list with commas.
     pub(super) fn addresses(&self) -> Result<Vec<Endpoint>> {
         let Some(list) = self.given_address() else { return Ok(vec![self.endpoint(None)?]) };

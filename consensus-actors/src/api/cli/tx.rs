@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     answers::{Done, Replies, Transactions},
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
 };
 
 #[derive(Debug, Subcommand)]
@@ -164,7 +164,7 @@ fn send(run: &Run) -> Result<http::Answer> {
 fn parse(words: &[String]) -> Result<Value> {
     let [state, call, arguments @ ..] = words else {
         let message = "write each call as GROUP/KEY COMMAND NAME=VALUE, with + between the calls";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     };
     let (group, key) = match state.split_once('/') {
         Some((group, key)) => (group, Some(key)),
@@ -174,11 +174,11 @@ fn parse(words: &[String]) -> Result<Value> {
     for argument in arguments {
         let (name, value) = options::argument(argument).map_err(|advice| {
             let message = format!("{argument:?} is not an argument; {advice}");
-            Error::new(Code::InvalidArgument, message)
+            Error::invalid(message)
         })?;
         if named.contains_key(&name) {
             let message = format!("`{name}` is named twice; give each argument once");
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         named.insert(name, value.into());
     }
@@ -222,6 +222,7 @@ fn print_list(list: Transactions) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::error::Code;
 
     // Goal: a call names its group, the key of its state, and its arguments. A key may have any
     // characters after the first slash.

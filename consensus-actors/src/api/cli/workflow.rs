@@ -222,7 +222,7 @@ fn read_json(argument: &str) -> Result<Value> {
     }
     json::read_value(&text).map_err(|error| {
         let message = format!("the value is not JSON: {error}; write a text as '\"text\"'");
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 
@@ -361,7 +361,7 @@ impl Run {
 
 /// Turns the answer of a node or a proxy that cannot serve now into an error.
 fn fail_if_unavailable((status, body): (u16, Value)) -> Result<(u16, Value)> {
-    if !matches!(status, 429 | 502..=504) {
+    if !http::is_passing(status) {
         return Ok((status, body));
     }
     let Problem { code, detail, .. }: Problem = typed(&body).unwrap_or_default();

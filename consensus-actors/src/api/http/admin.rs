@@ -26,7 +26,7 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
     let Transfer { to } = if body.is_empty() { read_url(&http)? } else { read_body(&body)? };
     if !body.is_empty() && to.is_some() && read_url(&http).is_ok_and(|url| url.to.is_some()) {
         let message = "`to` is named twice; give it in the URL or in the body";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     let deadline = deadline(&http)?;
     let mut names = group_names(&node, &group);
@@ -78,10 +78,7 @@ pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Grou
     if let Some(family) =
         family_of(name).filter(|family| is_split_off(name) && node.catalog.is_family(family))
     {
-        return Err(Error::new(
-            Code::InvalidArgument,
-            format!("{name:?} is a region; name the family {family:?}"),
-        ));
+        return Err(Error::invalid(format!("{name:?} is a region; name the family {family:?}")));
     }
     node.catalog.roots(name)
 }
@@ -131,7 +128,7 @@ pub(super) async fn pass_over(request: Request) -> Result<HttpResponse> {
             "the URL does not say which entry to skip: {error}; add ?index=12, with the index at \
              which the group has stopped, as `status` shows it"
         );
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })?;
     let index = query.index;
     let is_one_call = group.failable_call_in(Index(index)).is_some();
@@ -146,7 +143,7 @@ fn read_url(request: &HttpRequest) -> Result<Transfer> {
             "the URL does not name a valid new leader: {error}; add ?to=2, or leave it out to let \
              the leader choose"
         );
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 

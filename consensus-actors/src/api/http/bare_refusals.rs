@@ -25,7 +25,7 @@ pub(super) fn explain(answer: &[u8], request_bytes: usize) -> Option<Bytes> {
     let error = if status == StatusCode::BAD_REQUEST {
         let message =
             "the request is not valid HTTP/1.1; write the special characters of a URL as %XX";
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     } else {
         let message = format!(
             "a URL may have {URL_BYTES_MAX} bytes, and a request 96 headers and {HEAD_BYTES_MAX} \

@@ -85,7 +85,7 @@ fn check_no_argument_in_url(group: &Group, command: &str, in_url: &[(String, Str
     };
     let name = argument.name;
     let message = format!("`{name}` is in the URL of a command with a body; move it into the body");
-    Err(Error::new(Code::InvalidArgument, message))
+    Err(Error::invalid(message))
 }
 
 pub(super) fn json_arguments<'a>(
@@ -102,7 +102,7 @@ pub(super) fn json_arguments<'a>(
     if !in_url.is_empty() {
         let names = in_body.keys().chain(in_url.iter().map(|(name, _)| name));
         check_names(names.map(String::as_str).collect())
-            .map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+            .map_err(|reason| Error::invalid(reason))?;
     }
     Ok(in_body)
 }

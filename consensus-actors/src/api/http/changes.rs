@@ -80,7 +80,7 @@ impl ChangeArguments {
     async fn new_node(&self, node: &Shared) -> Result<(NodeId, String)> {
         let id = self.id.ok_or_else(|| {
             let message = "the id of the new node is missing; choose one that was never used";
-            Error::new(Code::InvalidArgument, message)
+            Error::invalid(message)
         })?;
         if let Some(address) = &self.address {
             return Ok((id, address.clone()));
@@ -93,7 +93,7 @@ impl ChangeArguments {
                 "give the address, or start the node first, with --join"
             };
             let message = format!("the address of {id} is unknown; {remedy}");
-            Error::new(Code::InvalidArgument, message)
+            Error::invalid(message)
         })?;
         Ok((id, address))
     }
@@ -101,9 +101,8 @@ impl ChangeArguments {
 
 /// Parses the id of a member in a path.
 pub(super) fn parse_member_id(text: &str) -> Result<NodeId> {
-    text.parse().map_err(|error| {
-        Error::new(Code::InvalidArgument, format!("{text:?} is not the id of a member: {error}"))
-    })
+    text.parse()
+        .map_err(|error| Error::invalid(format!("{text:?} is not the id of a member: {error}")))
 }
 
 /// Adds a member.

@@ -37,7 +37,7 @@ pub(super) async fn cut(request: Request) -> Result<HttpResponse> {
     let Cut { peers } = read_parameters(&http, "?peers=2,3")?;
     let peers =
         peers.split_terminator(',').map(str::parse).collect::<Result<BTreeSet<NodeId>, _>>();
-    let peers = peers.map_err(|error| Error::new(Code::InvalidArgument, format!("{error}")))?;
+    let peers = peers.map_err(|error| Error::invalid(format!("{error}")))?;
     let answer = CutLinks { cut_from: numbers(peers.iter().copied()) };
     node.identity.failure_detector.set_cut(peers);
     ok(&answer)

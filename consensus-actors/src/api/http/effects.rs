@@ -99,7 +99,7 @@ fn describe(group: GroupId, item: &Item) -> ListedItem {
 
 pub(super) async fn cancel_timer(request: Request) -> Result<HttpResponse> {
     let Parameters { key, name: Some(name), .. } = parameters(&request)? else {
-        return Err(Error::new(Code::InvalidArgument, "the timer is not named; add ?name=NAME"));
+        return Err(Error::invalid("the timer is not named; add ?name=NAME"));
     };
     let catalog = &request.node.catalog;
     let name_of_group = &request.path[0];
@@ -115,7 +115,7 @@ pub(super) async fn cancel_timer(request: Request) -> Result<HttpResponse> {
     }
     let cancel = EffectCommand::CancelTimer { key: key.unwrap_or_default(), name };
     match Call::<u64>::of_effect_command(group.sink(), &cancel).await? {
-        0 => Err(Error::new(Code::InvalidArgument, "there is no such timer; see `timers list`")),
+        0 => Err(Error::invalid("there is no such timer; see `timers list`")),
         changed => ok(&Affected { changed, unchanged: 0 }),
     }
 }
@@ -160,10 +160,9 @@ pub(super) async fn change(
         }
     }
     if !wants_all && affected.changed + affected.unchanged == 0 {
-        return Err(Error::new(
-            Code::InvalidArgument,
-            format!("{name:?} has no message {id:?}; give an id from `list`, or `all`"),
-        ));
+        return Err(Error::invalid(format!(
+            "{name:?} has no message {id:?}; give an id from `list`, or `all`"
+        )));
     }
     ok(&affected)
 }

@@ -6,7 +6,7 @@
 use actix_web::HttpRequest;
 use percent_encoding::percent_decode_str;
 
-use crate::base::error::{Code, Error, Result};
+use crate::base::error::{Error, Result};
 
 pub(super) fn refuse_invalid_utf8(request: &HttpRequest) -> Result {
     let uri = request.uri();
@@ -15,7 +15,7 @@ pub(super) fn refuse_invalid_utf8(request: &HttpRequest) -> Result {
     }
     let message = "the URL has bytes that are not UTF-8; encode text as UTF-8, and each of its bytes \
                    as %XX";
-    Err(Error::new(Code::InvalidArgument, message))
+    Err(Error::invalid(message))
 }
 
 /// Returns whether a part of a URL is valid UTF-8 after decoding.

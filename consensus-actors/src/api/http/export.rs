@@ -7,14 +7,12 @@ use std::{ops::Bound, sync::Arc};
 
 use actix_web::{HttpResponse, http::header::ContentType};
 use consensus_core::{
-    Outcome,
     effects::PAGE_LIMIT,
     internal::{ExportedState, stored_key},
     scan::{PAGE_KEYS_MAX, successor},
 };
 use serde::Serialize;
 use serde_json::Value;
-use tokio::sync::oneshot;
 
 use super::{
     Request,
@@ -22,18 +20,18 @@ use super::{
     deadline,
     log::{ShownItem, item_to_json},
     moments,
-    scan::{apply_range, refuse_others, roots_of_family},
+    scan::{apply_range, reach_of, refuse_others, roots_of_family},
 };
 use crate::{
     answers::{OpenedMoment, to_json},
     base::{
-        error::{Code, Error, Result},
+        error::{Error, Result},
         json::ToJson,
     },
     config::sharding::group_in_family,
     group::hosted::Group,
     net::access::{Intent, Reach},
-    node::{Shared, access::authorization::authorize, operations::moments::MomentId},
+    node::{access::authorization::authorize, operations::moments::MomentId},
     replicated::{
         export::{read_only_state, read_states},
         log::LogPlan,
@@ -68,22 +66,13 @@ pub(super) async fn export(request: Request) -> Result<HttpResponse> {
         });
         lines.collect::<Result<Vec<_>>>()
     };
-    let lines = convert_on_large_stack(node, convert).await?.join(",");
+    // Converting runs the user's code, and a deeply nested state needs a large stack.
+    let lines = node.surroundings.platform.unblock(convert).await?.join(",");
     let next = Value::from(next);
     let moment = to_json(&moment);
     // A `Value` would round integers of over 64 bits.
     let body = format!(r#"{{"states":[{lines}],"next":{next},"moment":{moment}}}"#);
     Ok(HttpResponse::Ok().content_type(ContentType::json()).body(body))
-}
-
-/// Converts states to JSON. That runs the user's code, and a deeply nested state needs a large stack.
-pub(super) async fn convert_on_large_stack<T: Send + 'static>(
-    node: &Shared,
-    convert: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let (finished, converted) = oneshot::channel();
-    node.surroundings.platform.run_blocking(Box::new(move || drop(finished.send(convert()))));
-    converted.await.map_err(|_| Error::stopping(Outcome::NotApplied))?
 }
 
 pub(super) async fn export_log(request: Request) -> Result<HttpResponse> {
@@ -99,8 +88,7 @@ pub(super) async fn export_log(request: Request) -> Result<HttpResponse> {
     let in_cursor = take_moment_of_cursor(&mut parameters)?;
     let after =
         parameters.extract_if(.., |(name, _)| name == "after").last().map(|(_, after)| after);
-    let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
-    let reach = select_keys(parameters, &mut plan)?;
+    let (plan, reach) = plan_scan(&request, &groups, parameters)?;
     for intent in [Intent::export(reach.clone()), Intent::query("log", reach)] {
         authorize(&request.node, request.caller(), &groups[0], &intent)?;
     }
@@ -115,9 +103,17 @@ async fn read_items(
     after: Option<&str>,
     to_json: ToJson,
 ) -> Result<Page<ShownItem>> {
-    let (place, first_key) = after.and_then(|after| after.split_once(':')).unwrap_or_default();
-    scan.begin_at(Bound::Included(first_key));
+    let (place, first_key) = after.unwrap_or(":").split_once(':').ok_or_else(|| {
+        Error::invalid("the cursor is not the `next` of an export; begin again without `after`")
+    })?;
+    if !scan.is_by_value() {
+        scan.begin_at(Bound::Included(first_key));
+    } else if after.is_some() {
+        // The key of a cursor is never before the start, although its text may be.
+        first_key.clone_into(&mut scan.range.start);
+    }
     let roots = scan.groups.clone();
+    let deadline = scan.deadline;
     let keys = scan.run().await?.into_keys();
     let mut items = Vec::new();
     let mut bytes = 0;
@@ -132,6 +128,7 @@ async fn read_items(
             table.map_or_else(|| key.clone(), |table| stored_key(table, key)),
         );
         log.after = Some(place.to_owned()).filter(|place| key == first_key && !place.is_empty());
+        log.deadline = deadline;
         let page = log.run().await?;
         for item in &page.items {
             bytes += key.len() + item.1.len();
@@ -152,7 +149,7 @@ async fn read_single_state(request: &Request, group: &Group) -> Result<StatePage
     };
     if let Some(needless) = refusal {
         let message = format!("{name:?} has a single state, so leave out `{needless}`");
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     authorize(&request.node, request.caller(), group, &Intent::export(Reach::All))?;
     let state = read_only_state(group.sink()).await?;
@@ -162,9 +159,7 @@ async fn read_single_state(request: &Request, group: &Group) -> Result<StatePage
 async fn read_family(request: &Request, groups: &[Arc<Group>]) -> Result<StatePage> {
     let mut parameters = request.parameters()?;
     let in_cursor = take_moment_of_cursor(&mut parameters)?;
-    let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
-    plan.deadline = deadline(&request.http)?;
-    let reach = select_keys(parameters, &mut plan)?;
+    let (plan, reach) = plan_scan(request, groups, parameters)?;
     // One state is of one moment anyway.
     let needs_moment = !matches!(reach, Reach::Key(_)) && !groups[0].is_eventual();
     authorize(&request.node, request.caller(), &groups[0], &Intent::export(reach))?;
@@ -217,16 +212,26 @@ fn take_moment_of_cursor(parameters: &mut [(String, String)]) -> Result<Option<M
     Ok(Some(id))
 }
 
-/// Sets the range of an export from its parameters, and returns it as the rule sees it.
-fn select_keys(parameters: Vec<(String, String)>, plan: &mut ScanPlan) -> Result<Reach<'static>> {
+/// Returns the scan that the parameters of an export ask for, and its keys as the rule sees them.
+fn plan_scan(
+    request: &Request,
+    groups: &[Arc<Group>],
+    parameters: Vec<(String, String)>,
+) -> Result<(ScanPlan, Reach<'static>)> {
+    let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
+    plan.deadline = deadline(&request.http)?;
     if let [(parameter, key)] = &parameters[..]
         && parameter == "key"
     {
         plan.range.start.clone_from(key);
         plan.range.end = Some(successor(key));
-        return Ok(Reach::Key(key.clone().into()));
+        return Ok((plan, Reach::Key(key.clone().into())));
     }
-    let others = apply_range(parameters, plan);
+    let others = apply_range(parameters, &mut plan);
     refuse_others(&others, "either key, or prefix, start, after, end and limit")?;
-    Ok(Reach::of_scan(&plan.unread_range()))
+    // A whole family is exported without the index of its keys, which may not be built yet.
+    let has_bounds = !plan.range.start.is_empty() || plan.range.end.is_some();
+    plan.has_integer_keys = has_bounds && groups[0].kind.has_integer_keys();
+    let reach = reach_of(&plan);
+    Ok((plan, reach))
 }

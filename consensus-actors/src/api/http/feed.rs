@@ -13,7 +13,6 @@ use serde_json::value::RawValue;
 
 use super::{
     Request, deadline,
-    export::convert_on_large_stack,
     log::item_to_json,
     moments,
     scan::{authorized_query, read_limit, refuse_others, roots_of_family},
@@ -62,7 +61,7 @@ pub(super) async fn page(request: Request) -> Result<HttpResponse> {
         let message = format!("{family:?} has no feed on this node; add `#[replica(changes)]`");
         return Err(Error::new(Code::UnknownOperation, message));
     }
-    let mut plan = ChangesPlan::new(moments::sinks_without_session(&request, &groups).await?);
+    let mut plan = ChangesPlan::new(moments::sinks_of(&request, &groups, None).await?);
     plan.deadline = deadline(&request.http)?;
     let arguments = apply_parameters(request.parameters()?, &mut plan)?;
     let listing = Intent::feed(String::new());
@@ -83,7 +82,8 @@ pub(super) async fn page(request: Request) -> Result<HttpResponse> {
                 RawValue::from_string(state).map_err(unwritable)
             })
         };
-        convert_on_large_stack(node, convert).await?
+        // A deeply nested state needs a large stack.
+        node.surroundings.platform.unblock(convert).await?
     } else {
         let to_json = (group.kind.reply_to_json)(name);
         show(page, &group, &|_, answer| to_json(answer))?
@@ -112,8 +112,7 @@ fn apply_parameters(
             "after" => plan.cursor = Some(text),
             "wait" => plan.wait = text.as_str().into_duration()?.min(WAIT_MAX),
             "limit" => plan.limit = read_limit(&text),
-            // The prefix marks an argument whose name the feed uses too.
-            _ => arguments.push((name.strip_prefix("arg.").unwrap_or(&name).to_owned(), text)),
+            _ => arguments.push((name, text)),
         }
     }
     Ok(arguments)

@@ -76,8 +76,7 @@ pub(super) async fn page(request: Request) -> Result<HttpResponse> {
         "?start=MILLISECONDS&end=MILLISECONDS&until=CURSOR&order=descending&after=NEXT&limit=50";
     let Parameters { start, end, until, order, after, limit } = read_parameters(http, example)?;
 
-    let sink =
-        moments::sinks_without_session(&request, std::slice::from_ref(&group)).await?.remove(0);
+    let sink = moments::sinks_of(&request, std::slice::from_ref(&group), None).await?.remove(0);
     let mut plan = LogPlan::new(sink, group.stored_key(key).into_owned());
     let start = start.map(WallTime).map_or(Bound::Unbounded, Bound::Included);
     plan.keep_times(start, end.map(WallTime).map_or(Bound::Unbounded, Bound::Excluded));

@@ -54,7 +54,7 @@ async fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
     let Request { node, path: [family, index, query], .. } = request;
     let groups = roots_with_states(node, family)?;
     let index = find_index(family, groups[0].kind.indexes, "index", index)?;
-    let sinks = moments::sinks_of(request, &groups, session).await?;
+    let sinks = moments::sinks_of(request, &groups, Some(session)).await?;
     let mut plan = LookupPlan::new(sinks, index.definition);
     plan.deadline = deadline(&request.http)?;
     let mut arguments = Vec::new();
@@ -63,10 +63,9 @@ async fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
             apply_parameter(&mut plan, index, &name, text)?;
         } else if query.is_empty() {
             let known = listed(PARAMETERS.into_iter());
-            return Err(invalid(format!("{name:?} is not a parameter; use {known}")));
+            return Err(Error::invalid(format!("{name:?} is not a parameter; use {known}")));
         } else {
-            // The prefix marks an argument of the query whose name the lookup uses too.
-            arguments.push((name.strip_prefix("arg.").unwrap_or(&name).to_owned(), text));
+            arguments.push((name, text));
         }
     }
     let listing = Intent::lookup(&plan.request);
@@ -93,7 +92,7 @@ pub(super) fn read_order(text: &str) -> Result<Order> {
     match text {
         "ascending" => Ok(Order::Ascending),
         "descending" => Ok(Order::Descending),
-        _ => Err(invalid("`order` must be ascending or descending".into())),
+        _ => Err(Error::invalid("`order` must be ascending or descending")),
     }
 }
 
@@ -116,7 +115,7 @@ pub(super) fn apply_condition(
     text: &str,
 ) -> Result {
     let value = index.parse(name, text).map_err(|reason| {
-        invalid(format!(
+        Error::invalid(format!(
             "{reason}; the values of {:?} are `{}`",
             index.definition.name, index.value_type
         ))
@@ -129,8 +128,4 @@ pub(super) fn apply_condition(
         "prefix" => keep_encoded_prefix(wanted, without_text_end(&value.encoded)),
         _ => keep_encoded(wanted, &Included(value.encoded.clone()), &Included(value.encoded)),
     }
-}
-
-fn invalid(message: String) -> Error {
-    Error::new(Code::InvalidArgument, message)
 }

@@ -124,7 +124,7 @@ fn url_arguments(request: &HttpRequest) -> Result<Vec<(String, String)>> {
 fn read_parameters<T: DeserializeOwned>(request: &HttpRequest, wanted: &str) -> Result<T> {
     web::Query::from_query(request.query_string()).map(web::Query::into_inner).map_err(|error| {
         let message = format!("the URL's parameters cannot be read: {error}; write {wanted}");
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })
 }
 

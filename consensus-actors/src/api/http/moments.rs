@@ -99,29 +99,17 @@ pub(super) async fn in_header(request: &Request) -> Result<Option<Reader>> {
     }
 }
 
-/// Returns the receivers of a read without a session: those of the request's moment, if it has one.
-pub(super) async fn sinks_without_session(
-    request: &Request,
-    groups: &[Arc<Group>],
-) -> Result<Vec<Arc<dyn CallSink>>> {
-    let moment = in_header(request).await?;
-    let sink_of = |group: &Arc<Group>| match &moment {
-        Some(moment) => moment.sink_for(&*group.sink()),
-        None => group.sink(),
-    };
-    Ok(groups.iter().map(sink_of).collect())
-}
-
-/// Returns the receivers of a scan or a lookup: those of the request's moment, or of its session.
+/// Returns the receivers of a read: those of the request's moment, or else of its session.
 pub(super) async fn sinks_of(
     request: &Request,
     groups: &[Arc<Group>],
-    session: &Arc<Past>,
+    session: Option<&Arc<Past>>,
 ) -> Result<Vec<Arc<dyn CallSink>>> {
     let moment = in_header(request).await?;
-    let sink_of = |group: &Arc<Group>| match &moment {
-        Some(moment) => moment.sink_for(&*group.sink()),
-        None => session.attach(group.sink()),
+    let sink_of = |group: &Arc<Group>| match (&moment, session) {
+        (Some(moment), _) => moment.sink_for(&*group.sink()),
+        (None, Some(session)) => session.attach(group.sink()),
+        (None, None) => group.sink(),
     };
     Ok(groups.iter().map(sink_of).collect())
 }
@@ -138,5 +126,5 @@ pub(super) fn refuse_header(request: &HttpRequest) -> Result {
         return Ok(());
     }
     let message = format!("a moment has only the reads of families; leave out {HEADER}");
-    Err(Error::new(Code::InvalidArgument, message))
+    Err(Error::invalid(message))
 }

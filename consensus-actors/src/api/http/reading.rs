@@ -46,11 +46,11 @@ pub(super) fn take_read_level(
             let bound = Some(bound.trim()).filter(|bound| !bound.is_empty());
             parse_level(level, bound, bound).map(Some)
         }
-        (Some(_), _) => Err(invalid(format!(
+        (Some(_), _) => Err(Error::invalid(format!(
             "both the header {HEADER} and the URL set the read level; use only one of them"
         ))),
         (None, Some(read)) => parse_level(&read, max_lag.as_deref(), token.as_deref()).map(Some),
-        (None, None) if max_lag.is_some() || token.is_some() => Err(invalid(
+        (None, None) if max_lag.is_some() || token.is_some() => Err(Error::invalid(
             "max_lag and token need a read level; write ?read=stale&max_lag=1s, or \
              ?read=after&token=.."
                 .to_owned(),
@@ -74,14 +74,10 @@ fn parse_level(level: &str, max_lag: Option<&str>, token: Option<&str>) -> Resul
                 .map(ReadConsistency::After)
                 .map_err(|error| Error::new(Code::ForeignToken, error.to_string()))
         }
-        _ => Err(invalid(format!(
+        _ => Err(Error::invalid(format!(
             "{level:?} with these parameters is not a read level; the read levels are {LEVELS}"
         ))),
     }
-}
-
-fn invalid(message: String) -> Error {
-    Error::new(Code::InvalidArgument, message)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     answers::Done,
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     node::regions::{
         drain_and_move::{self, pause_driver},
         splitting::{await_hand_over, merge_region, region_of, split_region},
@@ -29,7 +29,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
         let is_sharded_family = group.family.as_ref().is_some_and(|family| family.name == name);
         if !is_sharded_family {
             let message = format!("{name:?} is not a sharded family; see docs/sharding.md");
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
     }
     let mut list = describe_regions(&request.node, only);
@@ -110,7 +110,7 @@ pub(super) async fn hand_over(request: Request, is_split: bool) -> Result<HttpRe
         }
         HandOverParameters { at: None, .. } => merge_region(node, name).await?,
         HandOverParameters { .. } => {
-            return Err(Error::new(Code::InvalidArgument, "a merge takes no key; leave out `at`"));
+            return Err(Error::invalid("a merge takes no key; leave out `at`"));
         }
     };
     let mut response = ok(&state)?;

@@ -12,7 +12,7 @@ use super::{
     read_parameters,
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     group::hosted::Group,
     node::{Shared, operations::repair, regions::splitting::region_of},
 };
@@ -41,7 +41,7 @@ pub(super) async fn compare(request: Request) -> Result<HttpResponse> {
     let mut room = limit.unwrap_or(LISTED_KEYS);
     if room > LISTED_KEYS_MAX {
         let message = format!("at most {LISTED_KEYS_MAX} keys can be listed; lower `limit`");
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     let mut results = Vec::new();
     for group in chosen_groups(&node, &name, key.as_deref()).await? {

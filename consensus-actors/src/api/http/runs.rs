@@ -13,7 +13,7 @@ use crate::{
     answers::{HaltedRuns, Keys},
     base::{
         duration::IntoDuration,
-        error::{Code, Error, Result},
+        error::{Error, Result},
         runtime::join_all,
     },
     net::access::{Intent, Reach},
@@ -45,7 +45,7 @@ fn read_wait(request: &Request) -> Result<Duration> {
     let wait = wait.as_deref().map_or(Ok(WAIT_DEFAULT), IntoDuration::into_duration)?;
     if wait > WAIT_MAX {
         let message = format!("a request waits at most {WAIT_MAX:?}; repeat it to wait for longer");
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     Ok(wait)
 }
@@ -57,7 +57,7 @@ pub(super) async fn answer(request: Request) -> Result<HttpResponse> {
     let question = question.parse().map_err(|_| {
         let message =
             format!("{question:?} is no question; give the number with which `ask` has replied");
-        Error::new(Code::InvalidArgument, message)
+        Error::invalid(message)
     })?;
     let runs = Runs::named(&request.node, family)?;
     let group = calls::group(&request, Some(key), "encoded_answer", false)?;

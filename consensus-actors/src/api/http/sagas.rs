@@ -107,11 +107,11 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
         ("skip", Some(step)) => sagas.skip(id, &step, &reason).await?,
         ("skip", None) => {
             let message = "the step to skip is missing; write ?step=NAME&reason=WHY";
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         ("cancel" | "retry" | "abandon", Some(_)) => {
             let message = format!("{order} applies to the whole saga; leave out the step");
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         (_, _) => {
             let message = format!("{order:?} is unknown; use cancel, retry, skip or abandon");

@@ -14,7 +14,7 @@ use crate::{
     answers::Keys,
     base::{
         arguments::Arguments,
-        error::{Code, Error, Result},
+        error::{Error, Result},
         json::ToJson,
         runtime::try_join_all,
     },
@@ -34,7 +34,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let has_query = !query.is_empty();
     let groups = roots_of_family(node, family)?;
     let session = levels::session(&request.http)?;
-    let mut plan = ScanPlan::new(moments::sinks_of(&request, &groups, &session).await?);
+    let mut plan = ScanPlan::new(moments::sinks_of(&request, &groups, Some(&session)).await?);
     plan.deadline = deadline(&request.http)?;
     plan.has_integer_keys = groups[0].kind.has_integer_keys();
     let mut arguments = apply_range(request.parameters()?, &mut plan);
@@ -47,23 +47,24 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     if !has_query {
         refuse_others(&arguments, "prefix, start, after, end, order and limit")?;
     }
-    // The prefix `arg.` marks an argument whose name the range uses too, as in `arg.limit`.
-    for (name, _) in &mut arguments {
-        *name = name.strip_prefix("arg.").unwrap_or(name).to_owned();
-    }
-    // A rule compares texts, and a range of numbers may have any of these.
-    let texts = if plan.is_by_value() { KeyRange::default() } else { plan.unread_range() };
-    let listing = Intent::query("scan", Reach::of_scan(&texts));
+    let listing = Intent::query("scan", reach_of(&plan));
     plan.range.query = authorized_query(&request, &groups[0], listing, query, arguments)?;
     let to_json = has_query.then(|| (groups[0].kind.reply_to_json)(query));
     answer_with_page(plan.run().await?, to_json, &session)
+}
+
+/// Returns the keys of a scan as the rule of `authorize` sees them.
+pub(super) fn reach_of(plan: &ScanPlan) -> Reach<'static> {
+    // A rule compares texts, and a range of numbers may have any of these.
+    let texts = if plan.is_by_value() { KeyRange::default() } else { plan.unread_range() };
+    Reach::of_scan(&texts)
 }
 
 pub(super) fn roots_of_family(node: &Shared, name: &str) -> Result<Vec<Arc<Group>>> {
     let groups = roots_with_states(node, name)?;
     if !groups[0].kind.has_keys {
         let message = format!("{name:?} has a single state, and no keys; name a family");
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     Ok(groups)
 }
@@ -108,13 +109,17 @@ pub(super) fn authorized_query(
     group: &Group,
     listing: Intent<'_>,
     name: &str,
-    arguments: Vec<(String, String)>,
+    mut arguments: Vec<(String, String)>,
 ) -> Result<Option<Bytes>> {
     authorize(&request.node, request.caller(), group, &listing)?;
     if name.is_empty() {
         return Ok(None);
     }
     authorize(&request.node, request.caller(), group, &Intent::query(name, listing.reach))?;
+    // The prefix marks an argument whose name the route uses too, as in `arg.limit`.
+    for (argument, _) in &mut arguments {
+        *argument = argument.strip_prefix("arg.").unwrap_or(argument).to_owned();
+    }
     // The query is encoded as a call to the empty key, and then that key is cut off.
     let arguments = Arguments::Text(arguments);
     let call = NamedCall { state: Some(""), name, arguments, eventual: Default::default() };
@@ -166,5 +171,5 @@ pub(super) fn read_limit(text: &str) -> usize {
 
 pub(super) fn refuse_others(others: &[(String, String)], known: &str) -> Result {
     let Some((parameter, _)) = others.first() else { return Ok(()) };
-    Err(Error::new(Code::InvalidArgument, format!("{parameter:?} is not a parameter; use {known}")))
+    Err(Error::invalid(format!("{parameter:?} is not a parameter; use {known}")))
 }

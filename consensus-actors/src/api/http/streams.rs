@@ -122,10 +122,7 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
     }
     let parameters = request.parameters()?;
     if let Some((unknown, _)) = parameters.iter().find(|(name, _)| name != "after") {
-        return Err(Error::new(
-            Code::InvalidArgument,
-            format!("{unknown:?} is not a parameter; write ?after=CURSOR"),
-        ));
+        return Err(Error::invalid(format!("{unknown:?} is not a parameter; write ?after=CURSOR")));
     }
     let mut plan = Plan::new(
         groups.iter().map(|group| group.sink()).collect(),

@@ -61,7 +61,7 @@ async fn plan(request: &Request) -> Result<(TotalPlan, &'static IndexType, Vec<(
     let Request { node, path: [family, name, _], .. } = request;
     let groups = roots_of_family(node, family)?;
     let total = find_index(family, groups[0].kind.indexes, "total", name)?;
-    let sinks = moments::sinks_without_session(request, &groups).await?;
+    let sinks = moments::sinks_of(request, &groups, None).await?;
     let mut plan = TotalPlan::new(sinks, total.definition);
     plan.deadline = deadline(&request.http)?;
     let mut others = Vec::new();

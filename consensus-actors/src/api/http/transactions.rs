@@ -72,7 +72,7 @@ fn refuse_scope_in_url(parameters: &str) -> Result {
         |text: &str| text.starts_with("scope=") || text.starts_with("transitional_scope=");
     if parameters.split('&').any(is_scope) {
         let message = "a scope cannot be in the URL; make it a field of the body, beside `calls`";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
         })?;
     if calls.is_empty() || calls.len() > CALLS_MAX {
         let message = format!("a transaction has 1 to {CALLS_MAX} calls, not {}", calls.len());
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     if scope.is_some() && transitional_scope.is_some() {
         return Err(two_scopes());
@@ -167,8 +167,7 @@ fn plan_call(
 ) -> Result<(PlannedCall, json::ToJson)> {
     let state = requested.key.as_deref();
     let names = requested.arguments.keys().chain(requested.texts.keys()).map(String::as_str);
-    arguments::check_names(names.collect())
-        .map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+    arguments::check_names(names.collect()).map_err(|reason| Error::invalid(reason))?;
     let arguments = if requested.texts.is_empty() {
         Arguments::Json(requested.arguments)
     } else {
@@ -220,9 +219,7 @@ fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Res
 }
 
 fn read_id(text: &str) -> Result<TransactionId> {
-    text.parse().map_err(|error| {
-        Error::new(Code::InvalidArgument, format!("{text:?} is not a transaction: {error}"))
-    })
+    text.parse().map_err(|error| Error::invalid(format!("{text:?} is not a transaction: {error}")))
 }
 
 /// A list would lack the transactions of a replica that hangs.
@@ -272,7 +269,7 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
     let (command, state) = match (&*order, decision.as_deref()) {
         ("resolve", Some("commit" | "abort")) if reason.is_none() => {
             let message = "a reason is missing, which is written to the log; add &reason=WHY";
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         ("resolve", Some(decision @ ("commit" | "abort"))) => {
             let decision = match decision {
@@ -284,7 +281,7 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
         ("forget", None) => (TransactionCommand::ForgetOverride { id }, "overridden"),
         ("resolve" | "forget", _) => {
             let message = format!("the arguments of {order:?} are invalid; write {WANTED}");
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         _ => {
             let message = format!("{order:?} is unknown; use resolve or forget");

@@ -4,7 +4,7 @@ mod text;
 
 use std::time::Duration;
 
-use crate::base::error::{Code, Error, Result};
+use crate::base::error::{Error, Result};
 
 /// Returns a duration that can be added to any instant. A longer one means "without a limit".
 pub(crate) fn bounded(duration: Duration) -> Duration {
@@ -17,7 +17,7 @@ pub trait IntoDuration {
     /// Returns the duration.
     ///
     /// # Errors
-    /// [`Code::InvalidArgument`] if the text is not a duration.
+    /// [`Code::InvalidArgument`](crate::Code::InvalidArgument) if the text is not a duration.
     fn into_duration(self) -> Result<Duration>;
 }
 
@@ -32,7 +32,7 @@ impl IntoDuration for &str {
         text::parse(self).ok_or_else(|| {
             let message =
                 format!("{self:?} is not a duration; write it as \"250ms\", \"2s\" or \"1m\"");
-            Error::new(Code::InvalidArgument, message)
+            Error::invalid(message)
         })
     }
 }

@@ -57,6 +57,11 @@ impl Error {
         }
     }
 
+    /// Returns the error for a mistake in what the caller has given.
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(Code::InvalidArgument, message)
+    }
+
     /// Creates an error of the application, to return from `main` or from the handler of a route.
     pub fn application(message: impl fmt::Display) -> Self {
         Self { is_for_public: true, ..Self::new(Code::Application, message.to_string()) }

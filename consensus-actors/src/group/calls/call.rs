@@ -388,7 +388,7 @@ impl<R, K: Changes> Call<R, K> {
             }
             Ask::Query { .. } | Ask::Admin(_) => {
                 let message = "only a command takes an idempotency key; leave it out";
-                Err(Error::new(Code::InvalidArgument, message))
+                Err(Error::invalid(message))
             }
         });
         self

@@ -45,9 +45,8 @@ fn encode_with(
     // The encoding of an argument may call this function again.
     let mut bytes = SCRATCH.take();
     bytes.clear();
-    let written = write(&mut bytes).map_err(|error| {
-        Error::new(Code::InvalidArgument, format!("the arguments cannot be encoded: {error}"))
-    });
+    let written = write(&mut bytes)
+        .map_err(|error| Error::invalid(format!("the arguments cannot be encoded: {error}")));
     let encoded =
         written.and_then(|()| check_size(bytes.len())).map(|()| Bytes::copy_from_slice(&bytes));
     bytes.shrink_to(SCRATCH_BYTES);

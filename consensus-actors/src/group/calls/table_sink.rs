@@ -8,7 +8,7 @@ use super::{
     pending_call::{CallSink, HostedGroupInfo, PendingCall, RemoteGroup},
     router::Router,
 };
-use crate::base::error::{Code, Error, Result};
+use crate::base::error::{Error, Result};
 
 /// A group of a keyspace, as the users of one table see it. It passes calls on unchanged. Whatever
 /// makes a key, a scan or a lookup for it asks for [`CallSink::table`].
@@ -28,7 +28,7 @@ pub(crate) fn check_key_in_table(
         Some(keyspace) => keyspace.check_key(table, key),
         None => check_key(table, key),
     };
-    checked.map_err(|reason| Error::new(Code::InvalidArgument, reason))
+    checked.map_err(|reason| Error::invalid(reason))
 }
 
 impl CallSink for TableSink {

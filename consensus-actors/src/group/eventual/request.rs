@@ -148,7 +148,7 @@ impl Addressee {
         }
         let mut rest = operation.strip_prefix(&[0x92]).unwrap_or_default();
         let key = read_state::<String>(&mut rest);
-        let key = key.map_err(|_| Error::new(Code::InvalidArgument, "the call has no key"))?;
+        let key = key.map_err(|_| Error::invalid("the call has no key"))?;
         Ok((key, operation.slice(operation.len() - rest.len()..)))
     }
 

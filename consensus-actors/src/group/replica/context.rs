@@ -11,8 +11,7 @@ use consensus_core::{
     internal::Tail,
     pbft::KeyHistory,
     replica::ClockReading,
-    server::Limits,
-    server::{NodeView, ProtocolInput},
+    server::{Limits, NodeView, ProtocolInput},
     transaction::Action,
 };
 use tokio::sync::oneshot;

@@ -173,7 +173,7 @@ pub(crate) fn check_decision_name(name: &str) -> Result<Arc<str>> {
         "{name:?} is not a valid name for a decision; use 1 to {NAME_BYTES_MAX} bytes without \
          control characters"
     );
-    Err(Error::new(Code::InvalidArgument, message))
+    Err(Error::invalid(message))
 }
 
 /// Proposes `value` if there is one, and returns the chosen value. Without `value`, only asks

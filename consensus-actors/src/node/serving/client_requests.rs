@@ -67,10 +67,7 @@ pub(in crate::node) fn start(
 }
 
 fn unknown() -> Error {
-    Error::new(
-        Code::InvalidArgument,
-        "the node does not know this request; build the client from the same version",
-    )
+    Error::invalid("the node does not know this request; build the client from the same version")
 }
 
 fn authorize(node: &Shared, caller: &Principal, group: &Group, intent: &Intent<'_>) -> Result {

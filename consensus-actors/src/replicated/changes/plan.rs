@@ -28,8 +28,8 @@ use crate::{
     },
     group::calls::{hangup::Hangup, pending_call::CallSink, router::Part},
     replicated::scan::{
-        GROUPS_AT_ONCE, PAGE_BYTES, blame_release, check_limit, into_users_key, query_of,
-        run_admitted,
+        ALL_REGIONS, GROUPS_AT_ONCE, PAGE_BYTES, blame_release, check_limit, into_users_key,
+        query_of, run_admitted,
     },
 };
 
@@ -44,9 +44,6 @@ const REST_MAX: Duration = Duration::from_secs(1);
 
 /// For so long a page waits for a group that has just begun its feed.
 const READY_WITHIN: Duration = Duration::from_secs(5);
-
-/// Stands for the range of a feed at the gate.
-const ALL_REGIONS: u32 = 0;
 
 type EncodedChanges = ChangePage<FeedEntry>;
 
@@ -237,7 +234,7 @@ impl<'a> Filling<'a> {
         }
         if page.is_ahead {
             let message = "the cursor is later than the moment; open a new moment";
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         }
         places.set(&unread.part.span, Some(page.place));
         self.bytes +=

@@ -71,8 +71,10 @@ use consensus_core::{
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
+#[cfg(doc)]
+use crate::base::error::Code;
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     group::{
         calls::{
             call::{Call, Reads, await_answer},
@@ -283,7 +285,7 @@ impl<S: StateMachine> Client<S> {
     /// call.
     pub fn transfer(&self, to: Option<u64>) -> Call<Option<u64>> {
         let to = to.map(|number| {
-            let zero = || Error::new(Code::InvalidArgument, "0 is not a node id; ids start at 1");
+            let zero = || Error::invalid("0 is not a node id; ids start at 1");
             NodeId::new(number).ok_or_else(zero)
         });
         self.start(to.transpose().map(|to| Ask::Admin(Admin::Transfer { to })))

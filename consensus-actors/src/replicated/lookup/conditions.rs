@@ -58,7 +58,7 @@ fn encode_bound(bound: Bound<&impl Serialize>) -> Result<Bound<String>> {
 
 fn invalid_value(reason: Unordered) -> Error {
     let message = format!("{reason}; index numbers, texts, times, enums, or tuples of these");
-    Error::new(Code::InvalidArgument, message)
+    Error::invalid(message)
 }
 
 /// Refuses a value that an index cannot compare exactly, since it keeps only the beginning.

@@ -1,6 +1,10 @@
 //! Turns the scan of a family with integer keys into a lookup in the index of those keys.
 
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{
+    ops::{Bound, RangeBounds},
+    sync::Arc,
+    time::Duration,
+};
 
 use consensus_core::{
     index::{KEY_ORDER, Order, exactly, place_of_key},
@@ -9,9 +13,36 @@ use consensus_core::{
 
 use super::{conditions::keep_encoded, plan::LookupPlan};
 use crate::{
-    base::error::{Code, Error, Result},
+    base::error::{Error, Result},
     group::calls::pending_call::CallSink,
 };
+
+/// A range of integer keys. Its bounds are their places in the index.
+pub(crate) struct NumberRange(Bound<String>, Bound<String>);
+
+impl NumberRange {
+    /// The range without bounds. It also has the keys that are no numbers.
+    pub(crate) const ALL: Self = Self(Bound::Unbounded, Bound::Unbounded);
+
+    /// Reads the start and the end of a range as numbers.
+    pub(crate) fn read(range: &KeyRange) -> Result<Self> {
+        let lower = match read_bound(Some(&*range.start).filter(|start| !start.is_empty()))? {
+            Some((place, true)) => Bound::Excluded(place),
+            Some((place, false)) => Bound::Included(place),
+            None => Bound::Unbounded,
+        };
+        let upper = match read_bound(range.end.as_deref())? {
+            Some((place, true)) => Bound::Included(place),
+            Some((place, false)) => Bound::Excluded(place),
+            None => Bound::Unbounded,
+        };
+        Ok(Self(lower, upper))
+    }
+
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        RangeBounds::<String>::contains(&(self.0.as_ref(), self.1.as_ref()), &place_of_key(key))
+    }
+}
 
 /// Plans a page of the keys in `range` that come after all `cursors`.
 pub(in crate::replicated) fn by_key(
@@ -27,16 +58,7 @@ pub(in crate::replicated) fn by_key(
     plan.request.order = order;
     plan.request.query.clone_from(&range.query);
 
-    let lower = match read_bound(Some(&*range.start).filter(|start| !start.is_empty()))? {
-        Some((place, true)) => Bound::Excluded(place),
-        Some((place, false)) => Bound::Included(place),
-        None => Bound::Unbounded,
-    };
-    let upper = match read_bound(range.end.as_deref())? {
-        Some((place, true)) => Bound::Included(place),
-        Some((place, false)) => Bound::Excluded(place),
-        None => Bound::Unbounded,
-    };
+    let NumberRange(lower, upper) = NumberRange::read(range)?;
     keep_encoded(&mut plan.request.wanted, &lower, &upper)?;
     for cursor in cursors {
         let after = Bound::Excluded(place_of_key(cursor));
@@ -56,7 +78,7 @@ fn read_bound(bound: Option<&str>) -> Result<Option<(String, bool)>> {
         let message = format!(
             "the keys of this family are integers, and {number:?} is none; write 7, not 007"
         );
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     Ok(Some((place_of_key(number), number != bound)))
 }

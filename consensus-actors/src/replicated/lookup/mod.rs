@@ -4,7 +4,7 @@
 //! indexes themselves.
 
 pub(crate) mod conditions;
-pub(super) mod key_order;
+pub(crate) mod key_order;
 pub(crate) mod plan;
 
 use std::{

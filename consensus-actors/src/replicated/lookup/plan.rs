@@ -25,13 +25,10 @@ use crate::{
     },
     group::calls::{pending_call::CallSink, router::Part},
     replicated::scan::{
-        EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, blame_release, check_limit,
+        ALL_REGIONS, EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, blame_release, check_limit,
         confirm_together, query_of, run_admitted, usual_share,
     },
 };
-
-/// Stands for the range of a lookup at the gate, since each lookup asks all regions.
-const ALL_REGIONS: u32 = 0;
 
 /// A lookup in any family.
 pub(crate) struct LookupPlan {
@@ -49,7 +46,7 @@ pub(crate) struct LookupPlan {
 type PartError<'a> = (&'a Part, Error);
 
 /// The futures are boxed here, so that a program does not compile them again.
-type Pending<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
+pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
 
 impl LookupPlan {
     pub(crate) fn new(roots: Vec<Arc<dyn CallSink>>, index: Definition) -> Self {
@@ -96,8 +93,7 @@ impl LookupPlan {
             self.request.unread.keep_after(resume_after, self.request.order);
             page = self.ask_all_regions().await?;
         }
-        let next =
-            page.resume_after.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
+        let next = page.resume_after.map(|entry| cursor_of(&self.cursor_head(), &entry));
         let entries = page.entries.into_iter();
         let is_table = self.roots[0].table().is_some();
         let key_of = |entry: &str| users_key(key_of_entry(entry), is_table).to_owned();
@@ -119,9 +115,7 @@ impl LookupPlan {
 
     fn skip_earlier_pages(&mut self) -> Result {
         let Some(cursor) = &self.cursor else { return Ok(()) };
-        let decoded = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
-        let text = str::from_utf8(&decoded).unwrap_or_default();
-        let Some(entry) = text.strip_prefix(&self.cursor_head()) else {
+        let Some(entry) = rest_of_cursor(cursor, &self.cursor_head()) else {
             let message = format!(
                 "the cursor is not the `next` of a lookup in this version of the index `{}`, in \
                  this direction; begin again without `after`",
@@ -129,23 +123,16 @@ impl LookupPlan {
             );
             return Err(Error::new(Code::ForeignToken, message));
         };
-        self.request.unread.keep_after(entry, self.request.order);
+        self.request.unread.keep_after(&entry, self.request.order);
         Ok(())
     }
 
     /// Returns the merged page or the total count. If a region no longer owns the keys that it is
     /// asked for, all regions are asked again by new routes. So each key is covered exactly once.
     async fn ask_all_regions(&self) -> Result<EntryPage> {
-        let span_for = |layout| match layout {
-            Layout::Hash | Layout::Partition => Span::default(),
-            Layout::Range => Span::with_prefix(&self.request.key_prefix),
-        };
         let mut repeats = 0;
         loop {
-            let mut parts = Vec::new();
-            for root in &self.roots {
-                parts.extend(Part::find(root, &span_for).await?);
-            }
+            let mut parts = parts_with_prefix(&self.roots, &self.request.key_prefix).await?;
             confirm_together(&mut parts, self.deadline).await?;
             let result = match self.request.limit {
                 Some(_) => self.fill_page(&parts).await,
@@ -257,4 +244,31 @@ pub(crate) fn error_of_refusal(kind: &str, name: &str, refusal: &Refusal) -> Err
         Refusal::Failed { .. } | Refusal::Unstable(_) => Code::Panicked,
     };
     Error::new(code, format!("the {kind} `{name}` {refusal}")).having(Outcome::NotApplied)
+}
+
+/// Returns the parts of a family that may have keys with a prefix.
+pub(crate) async fn parts_with_prefix(
+    roots: &[Arc<dyn CallSink>],
+    prefix: &str,
+) -> Result<Vec<Part>> {
+    let span_for = |layout| match layout {
+        Layout::Hash | Layout::Partition => Span::default(),
+        Layout::Range => Span::with_prefix(prefix),
+    };
+    let mut parts = Vec::new();
+    for root in roots {
+        parts.extend(Part::find(root, &span_for).await?);
+    }
+    Ok(parts)
+}
+
+/// Returns a cursor. `head` names the listing in which `rest` is a place.
+pub(crate) fn cursor_of(head: &str, rest: &str) -> String {
+    URL_SAFE_NO_PAD.encode([head, rest].concat())
+}
+
+/// Returns what a cursor has after its head; `None` if it is of another listing, or is no cursor.
+pub(crate) fn rest_of_cursor(cursor: &str, head: &str) -> Option<String> {
+    let text = String::from_utf8(URL_SAFE_NO_PAD.decode(cursor).ok()?).ok()?;
+    text.strip_prefix(head).map(str::to_owned)
 }

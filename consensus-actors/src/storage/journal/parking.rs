@@ -8,8 +8,6 @@
 //! A start puts the records back in place of the marker, with their former tokens. Each marker has
 //! used up a token, so the journal's tokens are ahead of the group's. That difference, the *shift*,
 //! ends at the first start after the group has released the marker.
-//!
-//! A release of the framework before 0.1.4 cannot decode a marker, and refuses to host the group.
 
 use std::{
     io, mem,

@@ -67,7 +67,7 @@ pub(crate) async fn commit(
         let PlannedCall::Service { name, service, prepare, .. } = call else {
             let message = "a transaction with calls to groups stores its decision in a group; \
                            leave out `.protocol(..)`";
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         };
         if branches.iter().any(|branch| branch.name == name) {
             return Err(Error::two_branches(&name));
@@ -271,7 +271,7 @@ impl Attempt<'_> {
         let transaction = members.and_then(|members| Transaction::new(node, members));
         let Some(transaction) = transaction else {
             let message = "a transaction needs a call";
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
         };
         if let Some(fence) = self.fence {
             fence.check(self.time_left()).await?;

@@ -120,12 +120,6 @@ fn download(node: &Endpoint, request: &Request, out: &mpsc::Sender<Result<Part>>
     if response.status() != 200 {
         let (status, body) = http::read_text(Ok(response)).map_err(unreachable)?;
         let error = Error::from(http::problem_of(status, &body));
-        if error.code() == Code::UnknownPath {
-            let message = format!(
-                "the release at {node} knows no archives; update it to 0.1.4, and use `backup save` until then"
-            );
-            return Err(Error::new(Code::NotYet, message));
-        }
         return Err(error.with_prefix(&format!("{node}: ")));
     }
     let mut answer = Download { body: response.body_mut().as_reader(), ended: None };

@@ -26,11 +26,8 @@ struct StatePage {
 }
 
 impl<'a> Cluster<'a> {
-    /// A wrong address is noticed here, without any patience.
     pub(super) fn reach(options: &'a Export) -> Result<Self> {
-        let node = options.target.address()?;
-        http::get(&node, "/v1/groups", &[])?;
-        Ok(Self { options, node })
+        Ok(Self { options, node: options.target.reach()? })
     }
 
     /// Calls `read` with the id of a new moment of these families.

@@ -37,6 +37,7 @@ use crate::{
     },
     group::hosted::HostedType,
     node::operations::backup::export::{BackupExport, Moment},
+    replicated::lookup::key_order::NumberRange,
     storage::operator_files::{SECRET, write_atomically},
     surroundings::Surroundings,
 };
@@ -122,17 +123,17 @@ pub(super) fn export(options: &Export, program: Option<Program<'_>>) -> Result<E
                 })
             })?
         }
-        (None, _, None) => return Err(invalid("several families need a directory; name one")),
+        (None, _, None) => {
+            return Err(Error::invalid("several families need a directory; name one"));
+        }
         (Some(_), _, _) => {
-            return Err(invalid("a backup is one moment already; export one family at a time"));
+            return Err(Error::invalid(
+                "a backup is one moment already; export one family at a time",
+            ));
         }
     };
     options.print_summary(summary);
     Ok(ExitCode::SUCCESS)
-}
-
-fn invalid(message: &str) -> Error {
-    Error::new(Code::InvalidArgument, message)
 }
 
 /// Runs an export again if its moment ends, at most so many times.
@@ -229,7 +230,13 @@ impl Export {
         };
         if !kind.has_keys && keys != KeyRange::default() {
             let message = format!("{:?} has a single state, so select no keys", self.group);
-            return Err(Error::new(Code::InvalidArgument, message));
+            return Err(Error::invalid(message));
+        }
+        let mut numbers = NumberRange::ALL;
+        let is_by_value = self.key.is_none() && keys.prefix.is_empty();
+        if is_by_value && kind.has_integer_keys() && !kind.is_keyspace() {
+            // A backup has the keys in the order of their texts, so all are read.
+            numbers = NumberRange::read(&std::mem::take(&mut keys))?;
         }
         let mut name = self.group.as_str();
         if kind.is_keyspace() {
@@ -246,7 +253,7 @@ impl Export {
         // A deeply nested state needs the stack of such a thread.
         machine.platform.run_blocking_and_wait(&mut || {
             let write_line = &mut |line: &str| lines.write(line);
-            let export = BackupExport { name, kind, keys: &keys, write_line };
+            let export = BackupExport { name, kind, keys: &keys, numbers: &numbers, write_line };
             result = Some(if path.is_dir() {
                 export.run_on_seed(&machine.path(path), &scratch, &machine)
             } else {

@@ -31,6 +31,7 @@ use crate::{
             read_parts,
         },
     },
+    replicated::lookup::key_order::NumberRange,
     surroundings::{DiskPath, Surroundings},
 };
 
@@ -44,6 +45,8 @@ pub(crate) struct BackupExport<'a> {
     pub(crate) kind: &'static HostedType,
     /// The stored keys.
     pub(crate) keys: &'a KeyRange,
+    /// Selects among those, if they are integers.
+    pub(crate) numbers: &'a NumberRange,
     pub(crate) write_line: &'a mut dyn FnMut(&str) -> io::Result<()>,
 }
 
@@ -210,7 +213,7 @@ impl BackupExport<'_> {
     }
 
     fn is_wanted(&self, key: &str) -> bool {
-        key >= self.keys.first() && self.keys.reaches(key)
+        key >= self.keys.first() && self.keys.reaches(key) && self.numbers.contains(key)
     }
 }
 

@@ -155,10 +155,7 @@ pub(super) async fn backup_beyond(
 ) -> Result<(Backup, Vec<Mark>)> {
     let limit = node.backups.peers.pause_max();
     if pause_max > limit {
-        return Err(Error::new(
-            Code::InvalidArgument,
-            format!("a pause may take {limit:?} at most"),
-        ));
+        return Err(Error::invalid(format!("a pause may take {limit:?} at most")));
     }
     check_node(node)?;
     // Backups on one node take turns, since they share its pause and its channel for answers.

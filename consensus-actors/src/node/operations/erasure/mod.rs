@@ -60,12 +60,11 @@ pub(crate) async fn advance(
     if scope.history_age.is_some_and(|age| age < KEY_LIFETIME) {
         let message = "history must be kept for a day, for callers that wait for a saga or repeat its start; \
                        choose 1d or more";
-        return Err(Error::new(Code::InvalidArgument, message));
+        return Err(Error::invalid(message));
     }
     let (id, stage) = match cursor {
-        Some(cursor) => read_cursor(cursor).ok_or_else(|| {
-            Error::new(Code::InvalidArgument, "`cursor` must be `next` of the last answer")
-        })?,
+        Some(cursor) => read_cursor(cursor)
+            .ok_or_else(|| Error::invalid("`cursor` must be `next` of the last answer"))?,
         None => {
             check_members(node).await?;
             (node.surroundings.platform.random()?, ErasureStage::Settle)

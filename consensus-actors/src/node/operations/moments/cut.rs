@@ -102,10 +102,7 @@ struct Search<'a> {
 impl Selection {
     pub(super) fn of(node: &Shared, names: &[String]) -> Result<Self> {
         if names.is_empty() {
-            return Err(Error::new(
-                Code::InvalidArgument,
-                "name at least one family for the moment",
-            ));
+            return Err(Error::invalid("name at least one family for the moment"));
         }
         let mut families = BTreeSet::new();
         for name in names {
@@ -117,7 +114,7 @@ impl Selection {
             }
             if !node.catalog.is_family(name) {
                 let message = format!("{name:?} is no family; a moment has families and keyspaces");
-                return Err(Error::new(Code::InvalidArgument, message));
+                return Err(Error::invalid(message));
             }
             families.insert(family_or_own_name(&group.name).to_owned());
         }

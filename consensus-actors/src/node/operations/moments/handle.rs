@@ -132,7 +132,7 @@ impl OpeningMoment {
         let node = node.and_then(|node| node.upgrade()).or_else(|| node_of(&**first?));
         let node = node.ok_or_else(|| match first {
             Some(group) if group.group().is_some() => Error::stopping(Outcome::NotApplied),
-            Some(_) | None => Error::new(Code::InvalidArgument, "name a family, without `as_of`"),
+            Some(_) | None => Error::invalid("name a family, without `as_of`"),
         })?;
         Moment::on(&node, &names, Terms { time_limit: time_limit?, ..Terms::default() }).await
     }

@@ -131,7 +131,7 @@ impl FromStr for MomentId {
         };
         text.split_once('-').and_then(read).ok_or_else(|| {
             let message = format!("{text:?} is not a moment; use the `id` from POST /v1/moments");
-            Error::new(Code::InvalidArgument, message)
+            Error::invalid(message)
         })
     }
 }

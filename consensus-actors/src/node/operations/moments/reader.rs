@@ -156,7 +156,7 @@ pub(super) fn query_in(ask: &Ask) -> Result<Bytes> {
         Ask::Query { query, .. } if is_read_of_moment(query) => Ok(query.clone()),
         Ask::Query { .. } | Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_) => {
             let message = "a moment only reads states, logs and totals; call the family itself";
-            Err(Error::new(Code::InvalidArgument, message))
+            Err(Error::invalid(message))
         }
     }
 }

@@ -1,15 +1,13 @@
 //! Adds up the totals of a family's regions, at one moment.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use consensus_core::{
     Outcome,
     effects::EffectQuery,
     index::{Definition, Order, Refusal, Total, TotalPage, TotalQuery, TotalRow},
     internal::stored_key,
     scan::PAGE_KEYS_MAX,
-    spans::{Layout, Span},
 };
 
 use crate::{
@@ -26,7 +24,7 @@ use crate::{
         },
     },
     replicated::{
-        lookup::plan::error_of_refusal,
+        lookup::plan::{Pending, cursor_of, error_of_refusal, parts_with_prefix, rest_of_cursor},
         scan::{GROUPS_AT_ONCE, Page, check_limit, query_of},
     },
 };
@@ -36,9 +34,6 @@ const RESTARTS_MAX: usize = 3;
 
 /// A remote client waits for so long, in which its node can open a moment and read it.
 const REMOTE_TIME: Duration = Duration::from_secs(30);
-
-/// The futures are boxed here, so that a program does not compile them again.
-type Pending<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
 
 /// A query of any total.
 pub(crate) struct TotalPlan {
@@ -84,7 +79,7 @@ impl TotalPlan {
             let cursor_head = self.cursor_head();
             let rows = self.run().await?.rows;
             let last = rows.keys().last().filter(|_| rows.len() == limit);
-            let next = last.map(|value| URL_SAFE_NO_PAD.encode(cursor_head + value));
+            let next = last.map(|value| cursor_of(&cursor_head, value));
             Ok(Page { items: rows.into_values().collect(), next })
         })
     }
@@ -96,12 +91,10 @@ impl TotalPlan {
 
     fn skip_earlier_pages(&mut self) -> Result {
         let Some(cursor) = &self.cursor else { return Ok(()) };
-        let decoded = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
-        let text = str::from_utf8(&decoded).unwrap_or_default();
         let message = "the cursor is not the `next` of this version of the total; begin again without `after`";
-        let value = text.strip_prefix(&self.cursor_head());
+        let value = rest_of_cursor(cursor, &self.cursor_head());
         let value = value.ok_or_else(|| Error::new(Code::ForeignToken, message))?;
-        self.query.wanted.keep_after(value, Order::Ascending);
+        self.query.wanted.keep_after(&value, Order::Ascending);
         Ok(())
     }
 
@@ -156,14 +149,7 @@ pub(in crate::node) async fn add_up_in_own_moment(
 }
 
 async fn add_up(pins: &[Arc<dyn CallSink>], query: &TotalQuery) -> Result<TotalPage> {
-    let span_for = |layout| match layout {
-        Layout::Hash | Layout::Partition => Span::default(),
-        Layout::Range => Span::with_prefix(&query.key_prefix),
-    };
-    let mut parts = Vec::new();
-    for root in pins {
-        parts.extend(Part::find(root, &span_for).await?);
-    }
+    let parts = parts_with_prefix(pins, &query.key_prefix).await?;
     let mut sum = TotalPage::default();
     for some_parts in parts.chunks(GROUPS_AT_ONCE) {
         let reads = Vec::from_iter(some_parts.iter().map(|part| add_up_part(part, query.clone())));

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     group::hosted::HostedType,
     node::{data_directory::seed::format::Reader, operations::backup::export::BackupExport},
+    replicated::lookup::key_order::NumberRange,
     replicated::{export::read_states, scan::ScanPlan},
 };
 
@@ -24,7 +25,13 @@ pub(super) fn check_backup(backup: &[u8], lengths: &Lengths) {
             lines.push(line.to_owned());
             Ok(())
         };
-        let export = BackupExport { name, kind: KIND, keys: &KeyRange::default(), write_line };
+        let export = BackupExport {
+            name,
+            kind: KIND,
+            keys: &KeyRange::default(),
+            numbers: &NumberRange::ALL,
+            write_line,
+        };
         if let Err(error) = Reader::new(backup).and_then(|parts| export.run(parts)) {
             // The family may not have begun.
             assert!(error.to_string().contains("it has no group"), "an export fails: {error}");

@@ -29,6 +29,7 @@ use crate::{
         },
         peer_questions::Stored,
     },
+    replicated::lookup::key_order::NumberRange,
     surroundings::Surroundings,
     testing::virtual_time::{
         disk::TestDisk,
@@ -177,7 +178,13 @@ impl Station {
                 assert!(statements.insert(key, statement).is_none(), "a point has {key:?} twice");
                 Ok(())
             };
-            let export = BackupExport { name, kind, keys: &KeyRange::default(), write_line };
+            let export = BackupExport {
+                name,
+                kind,
+                keys: &KeyRange::default(),
+                numbers: &NumberRange::ALL,
+                write_line,
+            };
             export.run_on_seed(&data, &data.join("scratch"), &self.machine)?;
         }
         Ok(statements)
