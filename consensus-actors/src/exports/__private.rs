@@ -33,7 +33,7 @@ pub use crate::{
         changes::{HasChanges, NoItem},
         client::{Client, remote::Connecting},
         family::Family,
-        keyspace::{DeclaredTable, HostedKeyspace, KeyspaceGroups, Partition, check_keyspace_lock},
+        keyspace::{DeclaredTable, HostedKeyspace, KeyspaceGroups, Partition},
         lookup::{Indexed, Lookup},
         simulate::{Sim, check_merge_laws},
     },
@@ -109,6 +109,8 @@ pub trait Declared: Sized {
     const IS_KEYED: bool;
     /// Whether it is a struct of tables.
     const IS_PARTITION: bool = false;
+    /// [`Replicated::LOCKED_TABLES`].
+    const LOCKED_TABLES: &'static [DeclaredTable] = &[];
     /// Whether its keys are integers.
     const HAS_INTEGER_KEYS: bool = false;
     /// The first field that is marked `trust`.

@@ -1,7 +1,7 @@
 //! Tests a whole service on simulated nodes, with crashes, late messages and lost replies.
 //!
 //! This module needs the Cargo feature `simulation`, which belongs under `[dev-dependencies]`.
-//! `docs/testing.md` explains it, and lists the options of the macro.
+//! `docs/testing.md` explains it, and `docs/simulation-reference.md` lists the macro's options.
 //!
 //! ```
 //! use consensus_actors::{Result, prelude::*};

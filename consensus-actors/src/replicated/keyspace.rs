@@ -1,6 +1,6 @@
 //! Keyspaces: the typed handle, and the type with which a node hosts one.
 
-use std::{fmt, ops::Deref, path::Path, sync::Arc};
+use std::{fmt, ops::Deref, sync::Arc};
 
 use consensus_core::{
     GroupId, Keyed,
@@ -21,7 +21,7 @@ use crate::{
         hosted::HostedType,
         tables::HostedTable,
     },
-    schema::{self, LockedType, recorded::Schema},
+    schema::{LockedType, recorded::Schema},
 };
 
 /// A struct of tables, whose commands are procedures. `#[derive(Partition)]` implements it.
@@ -129,6 +129,10 @@ impl DeclaredTable {
         let hosted = HostedTable { name, kind: HostedType::of::<Keyed<S>>() };
         Self { hosted, schema: schema_of::<S>, locked: locked_type::<S> }
     }
+
+    pub(super) fn for_lock_file(&self) -> (&'static str, LockedType) {
+        (self.hosted.name, (self.locked)())
+    }
 }
 
 /// The type of a keyspace, which is joined from those of its tables when it is first used.
@@ -196,10 +200,4 @@ fn digest_of_keyspace<P: Partition>(states: &dyn AnyState) -> Option<StateDigest
 fn hash_of_types<P: Partition>() -> u64 {
     let hashes = P::hosted().kind.tables.iter().map(|table| (table.name, (table.kind.schema)()));
     XxHash3_64::oneshot(format!("{:?}", Vec::from_iter(hashes)).as_bytes())
-}
-
-/// Does what [`Commands::check_lock`] does, for a partition and its tables.
-pub fn check_keyspace_lock<P: Partition>(file: impl AsRef<Path>) {
-    let tables = P::TABLES.iter().map(|table| (table.hosted.name, (table.locked)()));
-    schema::check(P::NAME, locked_type::<P>(), tables.collect(), file.as_ref());
 }

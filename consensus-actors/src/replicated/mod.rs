@@ -68,6 +68,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const IS_KEYED: bool = false;
 
+    /// The tables of a partition, which its lock file covers too.
+    #[doc(hidden)]
+    const LOCKED_TABLES: &'static [keyspace::DeclaredTable] = &[];
+
     /// Whether each operation begins with the key of a state, as in a group of a family.
     #[doc(hidden)]
     const HAS_KEYS: bool = false;
@@ -316,7 +320,7 @@ pub trait Commands: StateMachine {
     }
 
     /// Compares the commands, their arguments and the state format with a lock file that is kept
-    /// with the source.
+    /// with the source. For a partition, that includes its tables.
     ///
     /// `#[replica(lock = "state.lock")]` generates a test that calls this function. For a generic
     /// state, or a state machine written by hand, call it in a test of your own. With
@@ -329,7 +333,8 @@ pub trait Commands: StateMachine {
     where
         Self: Replicated,
     {
-        schema::check(Self::NAME, locked_type::<Self>(), Vec::new(), file.as_ref());
+        let tables = Self::LOCKED_TABLES.iter().map(keyspace::DeclaredTable::for_lock_file);
+        schema::check(Self::NAME, locked_type::<Self>(), tables.collect(), file.as_ref());
     }
 }
 

@@ -33,8 +33,7 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     let simulation = (input.options.simulate.is_some() && is_one_type)
         .then(|| simulate::test_of_state(ident, input.options.is_eventual(), &private));
     let lock = if is_one_type { input.options.lock.as_ref() } else { None };
-    let check_lock = quote!(<#ident as #private::Commands>::check_lock);
-    let lock = lock.map(|file| state::lock(ident, file, &check_lock));
+    let lock = lock.map(|file| state::lock(ident, file, &private));
     quote! {
         #declared
         #keyed

@@ -48,10 +48,7 @@ pub(super) fn expand(item: &DeriveInput, errors: &mut Errors) -> Option<TokenStr
     let declared = state::declared(&input, &expand::stable_name(&input), &private);
     let keyed = state::keyed(&input, &private);
     let emits = effects::traits(&input, &private);
-    let lock = input.options.lock.as_ref().map(|file| {
-        let ident = &item.ident;
-        state::lock(ident, file, &quote!(#private::check_keyspace_lock::<#ident>))
-    });
+    let lock = input.options.lock.as_ref().map(|file| state::lock(&item.ident, file, &private));
     let standard = standard_traits(&item.ident, &tables, &private);
     let partition = partition(item, &tables, &private);
     let checks = checks(&item.ident, &private);

@@ -33,6 +33,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     let is_partition = input.options.is_partition.then(|| {
         quote!(
             const IS_PARTITION: bool = true;
+            const LOCKED_TABLES: &'static [#private::DeclaredTable] =
+                <Self as #private::Partition>::TABLES;
         )
     });
     let trusted = input.fields.iter().enumerate().find(|(_, field)| field.options.trusted);
@@ -186,14 +188,14 @@ fn with_defaults(input: &Input<'_>, optional: &[Optional<'_>]) -> Generics {
 }
 
 /// Returns the test that calls the function `check` with the path of the lock file.
-pub(crate) fn lock(state: &Ident, file: &LitStr, check: &TokenStream) -> TokenStream {
+pub(crate) fn lock(state: &Ident, file: &LitStr, private: &TokenStream) -> TokenStream {
     let name = format_ident!("{}_is_locked", names::snake_case(&state.unraw().to_string()));
     quote! {
         #[cfg(test)]
         #[::core::prelude::v1::test]
         fn #name() {
             let folder = ::std::path::Path::new(::core::env!("CARGO_MANIFEST_DIR"));
-            #check(folder.join(#file));
+            <#state as #private::Commands>::check_lock(folder.join(#file));
         }
     }
 }

@@ -47,6 +47,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const PROTOCOL: #private::Protocol = #declared::PROTOCOL;
             const SETTINGS: &'static [(&'static str, &'static str)] = #declared::SETTINGS;
             const IS_KEYED: bool = #declared::IS_KEYED;
+            const LOCKED_TABLES: &'static [#private::DeclaredTable] = #declared::LOCKED_TABLES;
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
             const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
             const EVENT_TYPE: ::core::option::Option<#private::EventType> = #declared::EVENT_TYPE;
