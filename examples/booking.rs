@@ -1,4 +1,4 @@
-//! Seat bookings with timers, events, messages and routes of their own: see `docs/guide.md`.
+//! Seat bookings with timers, events, messages and routes of their own: see `docs/effects.md`.
 //!
 //! ```console
 //! $ cargo run -p examples --example booking -- dev     # and open localhost:4701/shows/hamlet

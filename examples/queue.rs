@@ -1,4 +1,4 @@
-//! A queue of jobs: `docs/guide.md` explains it.
+//! A queue of jobs in a single state.
 //!
 //! ```console
 //! $ cargo run --release -p examples --example queue -- dev
@@ -146,7 +146,7 @@ mod tests {
         Ok([now, lately, after])
     }
 
-    // Goal: the code in the guide works.
+    // Goal: the code in `docs/testing.md` works.
     #[tokio::test]
     async fn jobs_are_done_once() -> consensus_actors::Result {
         let cluster = MemoryCluster::start(3)?;

@@ -1,4 +1,4 @@
-//! An auction house, and the simulation of all of it: see `docs/testing.md`.
+//! An auction house, and the simulation of all of it.
 //!
 //! Auctions and wallets are sharded families. A bid is a transaction over one of each. The outbid
 //! money returns by a message, a timer closes the auction, and a sink mails the winner.

@@ -1,4 +1,4 @@
-//! The tests of the auction house. `docs/testing.md` explains them.
+//! The tests of the auction house.
 
 use std::{
     cell::Cell,

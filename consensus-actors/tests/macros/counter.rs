@@ -1,4 +1,4 @@
-//! Details of the first program of the guide.
+//! Details of the program of the README.
 
 use consensus_actors::{Answer, Apply, Command, Commands, Query, Replicated as _, prelude::*};
 use serde_json::{Value, json};
