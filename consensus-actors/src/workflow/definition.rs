@@ -98,7 +98,7 @@ pub trait Workflow: Serialize + DeserializeOwned + Deterministic + 'static {
 
 /// Checks an input, and encodes it as a run stores it.
 pub(super) fn encode_input<W: Workflow>(input: &W) -> Result<Bytes> {
-    input.check_input().map_err(|reason| Error::invalid(reason))?;
+    input.check_input().map_err(Error::invalid)?;
     encode_value(input)
 }
 

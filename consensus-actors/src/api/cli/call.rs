@@ -37,7 +37,7 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
         None => http::path(&["v1", "groups", group, kind, name]),
     };
     // An unknown name is sent as a command, and the node's error lists the known names.
-    let mut headers = options.headers().map_err(|text| Error::invalid(text))?;
+    let mut headers = options.headers().map_err(Error::invalid)?;
     let (status, body) = if queries.iter().any(|query| query.name == *name) {
         if options.write.is_some() {
             let message = format!("{name:?} is a query, and --write applies to commands only");

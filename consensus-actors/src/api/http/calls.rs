@@ -101,8 +101,7 @@ pub(super) fn json_arguments<'a>(
         serde_json::from_slice(body).map_err(|_| malformed("a JSON object"))?;
     if !in_url.is_empty() {
         let names = in_body.keys().chain(in_url.iter().map(|(name, _)| name));
-        check_names(names.map(String::as_str).collect())
-            .map_err(|reason| Error::invalid(reason))?;
+        check_names(names.map(String::as_str).collect()).map_err(Error::invalid)?;
     }
     Ok(in_body)
 }

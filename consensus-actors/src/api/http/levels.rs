@@ -27,7 +27,7 @@ const USUAL_TOKEN_BYTES: usize = 64;
 pub(super) fn of_write(request: &HttpRequest) -> Result<EventualOptions> {
     let level = header(request, "Consensus-Write", Code::InvalidArgument)?;
     let level = level.map(|level| level.trim().parse()).transpose();
-    with_token(request, level.map_err(|reason| Error::invalid(reason))?)
+    with_token(request, level.map_err(Error::invalid)?)
 }
 
 /// Returns the options of a query. If a parameter sets a level of an eventual group, it is removed.

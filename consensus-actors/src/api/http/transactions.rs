@@ -167,7 +167,7 @@ fn plan_call(
 ) -> Result<(PlannedCall, json::ToJson)> {
     let state = requested.key.as_deref();
     let names = requested.arguments.keys().chain(requested.texts.keys()).map(String::as_str);
-    arguments::check_names(names.collect()).map_err(|reason| Error::invalid(reason))?;
+    arguments::check_names(names.collect()).map_err(Error::invalid)?;
     let arguments = if requested.texts.is_empty() {
         Arguments::Json(requested.arguments)
     } else {

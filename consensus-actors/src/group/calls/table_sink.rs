@@ -28,7 +28,7 @@ pub(crate) fn check_key_in_table(
         Some(keyspace) => keyspace.check_key(table, key),
         None => check_key(table, key),
     };
-    checked.map_err(|reason| Error::invalid(reason))
+    checked.map_err(Error::invalid)
 }
 
 impl CallSink for TableSink {
