@@ -137,7 +137,7 @@ fn time_orders_events() {
 #[test]
 fn documented_example_prints_what_is_documented() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/simulation-reference.md");
-    let page = std::fs::read_to_string(path).unwrap();
+    let page = fs::read_to_string(path).unwrap();
     let between = |from: &str, to: &str| {
         let (_, rest) = page.split_once(from).expect("the page has the example");
         rest.split_once(to).expect("the example ends").0.to_owned()
