@@ -167,10 +167,14 @@ mod tests {
     fn export_is_recognized_in_each_form() {
         let interface = Interface { commands: &[], queries: &[] };
         let query = Some(EffectQuery::Export.to_request());
+        let lookup = consensus_core::index::Lookup { query: query.clone(), ..Default::default() };
         let range = consensus_core::scan::KeyRange { query, ..Default::default() };
-        for form in
-            [EffectQuery::Export, EffectQuery::Scan(range.clone()), EffectQuery::ScanDown(range)]
-        {
+        for form in [
+            EffectQuery::Export,
+            EffectQuery::Scan(range.clone()),
+            EffectQuery::ScanDown(range),
+            EffectQuery::Lookup(lookup),
+        ] {
             let intents = query_intents(interface, &form.to_request(), Reach::All).unwrap();
             assert!(intents.iter().any(|intent| intent.is_export), "{form:?}");
         }

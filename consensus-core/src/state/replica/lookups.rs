@@ -15,7 +15,6 @@ use crate::{
     state::{
         index::{Lookup, LookupAnswer, Reader, Refusal},
         mutant::Mutant,
-        request::with_key,
         spans::Span,
     },
 };
@@ -60,7 +59,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             is_covered: &is_covered,
             add_values: &|key, index, values| states.add_values(key, index, values),
             // The remaining locks belong to later transactions, so the query need not wait.
-            answer: &|key, query| self.machine.answer_encoded(&with_key(key, query), None),
+            answer: &|key, query| self.answer_unlocked(key, query),
             is_budget_spent: &self.read_budget(),
         };
         reader.read(states.indexes())
