@@ -173,7 +173,7 @@ mod tests {
             EffectQuery::Export,
             EffectQuery::Scan(range.clone()),
             EffectQuery::ScanDown(range),
-            EffectQuery::Lookup(lookup),
+            EffectQuery::Lookup(Box::new(lookup)),
         ] {
             let intents = query_intents(interface, &form.to_request(), Reach::All).unwrap();
             assert!(intents.iter().any(|intent| intent.is_export), "{form:?}");
