@@ -9,8 +9,7 @@
 //! ```
 //!
 //! Each item has a size of 1 KiB, so fifty calls of `fill` with a `count` of 20,000 make about a
-//! gigabyte. The state has a thread of its own, so copying it delays only the callers of this
-//! group.
+//! gigabyte. Copying the state delays only the callers of its group.
 
 use std::collections::BTreeMap;
 

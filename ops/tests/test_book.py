@@ -34,14 +34,15 @@ class Site(BrowserCase):
 
         main.get_by_role("link", name="Overview").click()
         expect(main.get_by_role("img", name="The console")).not_to_have_js_property("naturalWidth", 0)
-        main.get_by_role("link", name="auction example").click()
-        expect(main).to_contain_text("pub(crate) struct House")
+        main.get_by_role("link", name="Guide", exact=True).click()
+        main.get_by_role("link", name="examples/wallets").click()
+        expect(main).to_contain_text("pub(crate) struct Payout")
 
         page.wait_for_load_state()
         page.keyboard.press("/")
         page.get_by_role("searchbox").press_sequentially("CAP theorem")
-        page.locator("#mdbook-searchresults a", has_text="The CAP theorem").click()
-        expect(main.get_by_role("heading", name="The CAP theorem")).to_be_in_viewport()
+        page.locator("#mdbook-searchresults a", has_text="Consistency and availability").click()
+        expect(main.get_by_role("heading", name="Consistency and availability")).to_be_in_viewport()
 
         # A page that is opened in a narrow window hides its sidebar.
         page.set_viewport_size({"width": 360, "height": 600})

@@ -189,8 +189,8 @@ impl Error {
             CallError::Busy { limit } => (
                 Code::Busy,
                 format!(
-                    "{limit} calls to {group:?} are in flight, which is the maximum; wait, then \
-                     call again"
+                    "{group:?} is busy: its replica lags, or the maximum of {limit} calls are in \
+                     flight; wait, then call again"
                 ),
             ),
             CallError::Locked => (
