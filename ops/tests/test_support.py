@@ -25,6 +25,19 @@ def await_request(page, held):
     return held[0]
 
 
+def lose_next_answer(page):
+    """Lets the next deposit reach the node, and then fail as a broken connection does."""
+    page.evaluate("""() => {
+      const send = fetch;
+      window.fetch = async (url, options) => {
+        if (!String(url).endsWith("/commands/deposit")) return send(url, options);
+        window.fetch = send;
+        await send(url, options);
+        throw new TypeError("the connection is lost");
+      };
+    }""")
+
+
 class Support(BrowserCase):
     def open_bank(self, **settings):
         [node] = self.cluster(1, program="bank", **settings)
@@ -57,7 +70,7 @@ class Support(BrowserCase):
         expect(deposit.locator("output")).to_have_text("110")
 
         # An answer is lost, and the user reloads the page.
-        page.route("**/commands/deposit", lambda route: (route.fetch(), route.abort()), times=1)
+        lose_next_answer(page)
         expect(call(page, "deposit", cents=7)).to_contain_text("It may have taken effect")
         page.reload()
         answer = call(page, "deposit", cents=7)
@@ -65,7 +78,7 @@ class Support(BrowserCase):
         expect(answer).to_have_text("117")
 
         # A new intention looks like a call whose answer was lost.
-        page.route("**/commands/deposit", lambda route: (route.fetch(), route.abort()), times=1)
+        lose_next_answer(page)
         expect(call(page, "deposit", cents=1)).to_contain_text("It may have taken effect")
         answer = call(page, "deposit", cents=1)
         button(page, "Send as a new call").click()
