@@ -1,13 +1,13 @@
 """What `doctor` and `/readyz` say about faults of other nodes, and how a node handles signals."""
 
 import os
-import re
 import shutil
 import signal
 import subprocess
 from pathlib import Path
 
-from cluster import EXAMPLES, OPS, Case, cli, eventually, kill, run, start
+from cluster import EXAMPLES, Case, cli, eventually, kill, run, start
+from manual import blocks
 
 
 def await_finding(node, *texts):
@@ -55,8 +55,7 @@ class Doctor(Case):
         for node in first, lost:
             self.assertNotIn("`recover", await_finding(node, "docs/pbft.md#members"))
         lost.kill()
-        section = (OPS.parent / "docs/pbft.md").read_text().split("### Replacing a node")[1]
-        change_keys, replace = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[:2]
+        change_keys, replace = blocks("docs/pbft.md#replacing-a-node", "sh")[:2]
         environment = {"PATH": f"{EXAMPLES}:{os.environ['PATH']}"}
         for node in first, second, third:
             replace = replace.replace(f"n{node.id}:4701", node.http)
