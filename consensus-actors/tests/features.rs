@@ -93,7 +93,7 @@ const ARCHIVE: Sink<String> = Sink::named("archive");
 
 /// Like `Bell`, it is not mergeable.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String, outbox, log = String, changes)]
+#[replica(keyed = String, outbox)]
 struct Desk {
     letters: i64,
 }
@@ -101,9 +101,8 @@ struct Desk {
 #[replicated]
 impl Desk {
     #[command]
-    fn receive(&mut self, cx: &mut Cx<Self>) {
+    fn receive(&mut self) {
         self.letters += 1;
-        cx.append("letter");
     }
 
     #[command]
@@ -116,8 +115,28 @@ impl Desk {
         cx.send(ARCHIVE, text);
     }
 
-    #[total]
     #[query]
+    fn letters(&self) -> i64 {
+        self.letters
+    }
+}
+
+/// Has a total, a log and a feed. It has no outbox, which PBFT would refuse.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, log = String, changes)]
+struct Tray {
+    letters: i64,
+}
+
+#[replicated]
+impl Tray {
+    #[command]
+    fn receive(&mut self, cx: &mut Cx<Self>) {
+        self.letters += 1;
+        cx.append("letter");
+    }
+
+    #[total]
     fn letters(&self) -> i64 {
         self.letters
     }
@@ -241,16 +260,16 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         "Indexes" => assert_eq!(cluster.tallies().await?.by_count().range(1..).count().await?, 1),
         "Moments" => read_moment(cluster).await?,
         "Totals" => {
-            let (desks, key) = cluster.desks().await?;
-            assert_eq!(desks.total_letters().key_prefix(&key).get().await?.sum, 1);
+            let (trays, key) = cluster.trays().await?;
+            assert_eq!(trays.total_letters().key_prefix(&key).get().await?.sum, 1);
         }
         "Logs" => {
-            let (desks, key) = cluster.desks().await?;
-            assert_eq!(desks.at(key).log().await?.items[0].value, "letter");
+            let (trays, key) = cluster.trays().await?;
+            assert_eq!(trays.at(key).log().await?.items[0].value, "letter");
         }
         "The feed of changes" => {
-            let (desks, _) = cluster.desks().await?;
-            assert!(!desks.changes().wait("30s").states().await?.items.is_empty());
+            let (trays, _) = cluster.trays().await?;
+            assert!(!trays.changes().wait("30s").states().await?.items.is_empty());
         }
         "Sessions" => {
             let session = cluster.tallies().await?.session();
@@ -518,6 +537,14 @@ impl Cluster {
         let key = format!("{}/", self.name("desk"));
         desks.at(&key).receive().await?;
         Ok((desks, key))
+    }
+
+    /// Returns a new family, and a key of it that has received one letter.
+    async fn trays(&self) -> Result<(Family<Tray>, String)> {
+        let trays = self.family::<Tray>(&self.name("trays")).await?;
+        let key = "inbox/".to_owned();
+        trays.at(&key).receive().await?;
+        Ok((trays, key))
     }
 
     async fn remote_tallies(&self) -> Result<Family<Tally>> {
