@@ -187,7 +187,7 @@ fn with_defaults(input: &Input<'_>, optional: &[Optional<'_>]) -> Generics {
     generics
 }
 
-/// Returns the test that calls the function `check` with the path of the lock file.
+/// Returns the test that compares a state with its lock file.
 pub(crate) fn lock(state: &Ident, file: &LitStr, private: &TokenStream) -> TokenStream {
     let name = format_ident!("{}_is_locked", names::snake_case(&state.unraw().to_string()));
     quote! {
