@@ -1,8 +1,10 @@
 """Today's examples open the data that each release has stored, and give the answers that it gave.
 
-`released/COMMIT/NAME.tar.xz` has the folder `data` of a stopped `dev` cluster, and perhaps a backup and an archive.
+`released/RELEASE/NAME.tar.xz` has the folder `data` of a stopped `dev` cluster, and perhaps a backup and an archive.
+A release is named by its commit or its version.
+
 `NAME.json` has the example, its settings, and requests with their answers. The requests that write repeat an
-idempotency key, so they change nothing.
+idempotency key, so they change nothing. A cluster that was killed under 0.2.0 has the setting `replay_from`.
 """
 
 import itertools
@@ -38,6 +40,11 @@ WRITES = {
     "cart": ("carts/keys/new/commands/put?write=all", {"item": "tea"}, "carts/keys/new/queries/items?read=all"),
     "counter": ("hits/commands/add", {"by": 1}, "hits/queries/get"),
     "kv": ("kv/commands/put", {"key": "new", "value": "1"}, "kv/queries/get?key=new"),
+    "ledger": (
+        "ledger/keys/new/commands/open",
+        {"name": "ada", "currency": "Jpy", "overdraft": 0},
+        "ledger.accounts/keys?prefix=new/",
+    ),
     "pages": ("pages/keys/new/commands/put", {"text": "new"}, "pages/keys/new/queries/text"),
     "runs": ("jobs/keys/new/commands/start", {"input": "sleep"}, "jobs/keys?prefix=new"),
 }
@@ -107,7 +114,8 @@ class Released(Case):
                 (node,) = start([add_node(1, restored, **protocol)])
                 if recorded["example"] == "runs":
                     node.cli("resume")
-                    node.cli("workflow", "release", "jobs", "--all")
+                    for family in "jobs", "schedules":
+                        node.cli("workflow", "release", family, "--all")
                 self.check_answers([node], recorded)
         finally:
             kill(nodes)
