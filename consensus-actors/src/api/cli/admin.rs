@@ -6,7 +6,7 @@ use super::{
     call::print_answer,
     http,
     json::{by_group, typed},
-    options::{PassOver, TransferLeader},
+    options::{SkipEntry, TransferLeader},
     say,
 };
 use crate::{
@@ -31,12 +31,12 @@ pub(super) fn transfer_leader(options: &TransferLeader) -> Result<ExitCode> {
 }
 
 /// Makes all replicas of a group skip an entry that no release can read, or one call in it.
-pub(super) fn pass_over(options: &PassOver) -> Result<ExitCode> {
+pub(super) fn skip_entry(options: &SkipEntry) -> Result<ExitCode> {
     let path = http::path(&["v1", "groups", &options.group, "pass-over"]);
     let index = [("index".to_owned(), options.index.to_string())];
     let answer = http::post(&options.target.address()?, &path, &index)?;
     print_answer(&answer, options.target.output, &|body| {
-        let PassOver { group, index, .. } = options;
+        let SkipEntry { group, index, .. } = options;
         if typed::<PassedOver>(body)?.is_one_call {
             say(format_args!("{group} fails one call in entry {index}; see `quarantine list`"));
         } else {

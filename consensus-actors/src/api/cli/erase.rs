@@ -42,7 +42,7 @@ pub(super) struct Erase {
 }
 
 pub(super) fn erase(options: &Erase) -> Result<ExitCode> {
-    let address = options.target.address()?;
+    let address = options.target.reach()?;
     let mut effect =
         "Every node writes all its data again, and removes its older snapshots".to_owned();
     if let Some(age) = &options.history_older_than {
@@ -51,7 +51,6 @@ pub(super) fn erase(options: &Erase) -> Result<ExitCode> {
     if !options.yes && !is_confirmed(&effect)? {
         return Ok(ExitCode::FAILURE);
     }
-    options.target.reach()?;
     let began = Instant::now();
     let mut ticker = Ticker::new();
     let mut cursor = None;

@@ -155,7 +155,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Workflow(verb) => workflow::workflow(verb),
         OperatorVerb::Tx(verb) => tx::tx(&verb),
         OperatorVerb::TransferLeader(transfer) => admin::transfer_leader(&transfer),
-        OperatorVerb::PassOver(options) => admin::pass_over(&options),
+        OperatorVerb::SkipEntry(options) => admin::skip_entry(&options),
         OperatorVerb::Replicas(verb) => replicas::replicas(verb),
         OperatorVerb::Snapshot(options) => snapshot::snapshot(&options),
         OperatorVerb::Keys(verb) => keys::keys(verb, &Surroundings::of_this_machine()),

@@ -102,6 +102,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         })
     }
 
+    /// Answers a user's query or an export for one key, whatever is locked.
+    pub(super) fn answer_unlocked(&self, key: &str, query: &[u8]) -> Reply {
+        if EffectQuery::is_export(query) {
+            return Ok(self.export_state(Some(key)));
+        }
+        let query = with_key(key, query);
+        if self.tables.quarantine.rejects(&query) {
+            return Err(Rejection::Quarantined);
+        }
+        self.machine.answer_encoded(&query, None)
+    }
+
     /// Returns the number of quarantined calls, and the key and the name of the first ones.
     fn list_quarantined(&self) -> (usize, Vec<(&str, &str)>) {
         // During a hand-over, the table also has keys that another region serves.

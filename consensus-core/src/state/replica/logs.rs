@@ -12,10 +12,10 @@ use crate::{
         time::WallTime,
     },
     state::{
-        effects::{EffectCommand, EffectQuery},
+        effects::EffectCommand,
         keyspace::stored_key,
         logs::{FeedQuery, FeedSource, LogPage, LogPlace, LogQuery},
-        request::{Call, with_key},
+        request::Call,
         spans::{Phase, Span},
         transaction::Parts,
     },
@@ -180,17 +180,5 @@ impl<S: AnyState + ?Sized> Replica<S> {
             is_budget_spent: &self.read_budget(),
         };
         Ok(to_compact(&self.tables.logs.read_feed(query, &source)))
-    }
-
-    /// Answers a user's query or an export for one key, whatever is locked.
-    pub(super) fn answer_unlocked(&self, key: &str, query: &[u8]) -> Reply {
-        if EffectQuery::is_export(query) {
-            return Ok(self.export_state(Some(key)));
-        }
-        let query = with_key(key, query);
-        if self.tables.quarantine.rejects(&query) {
-            return Err(Rejection::Quarantined);
-        }
-        self.machine.answer_encoded(&query, None)
     }
 }

@@ -119,9 +119,9 @@ pub(super) enum OperatorVerb {
     /// and is quarantined, where the group can do that. Its change is lost even if its caller has
     /// got a reply, so run `doctor` first, and ask a node that holds.
     ///
-    /// This command can also be written `skip-entry`.
-    #[command(visible_alias = "skip-entry")]
-    PassOver(PassOver),
+    /// This command can also be written `pass-over`.
+    #[command(visible_alias = "pass-over")]
+    SkipEntry(SkipEntry),
     /// Lists the keys in which the replicas of a group differ, or repairs them.
     #[command(subcommand)]
     Replicas(super::replicas::ReplicasVerb),
@@ -250,7 +250,7 @@ pub(super) struct TransferLeader {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct PassOver {
+pub(super) struct SkipEntry {
     /// The group.
     pub(super) group: String,
     /// The index of the entry, as shown by `status` or `doctor`.

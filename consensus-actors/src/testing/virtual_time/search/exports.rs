@@ -11,8 +11,7 @@ use super::{
 use crate::{
     group::hosted::HostedType,
     node::{data_directory::seed::format::Reader, operations::backup::export::BackupExport},
-    replicated::lookup::key_order::NumberRange,
-    replicated::{export::read_states, scan::ScanPlan},
+    replicated::{export::read_states, lookup::key_order::NumberRange, scan::ScanPlan},
 };
 
 pub(super) const KIND: &HostedType = HostedType::of::<Keyed<Account>>();
