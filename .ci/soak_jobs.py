@@ -105,6 +105,7 @@ def release_jobs() -> Iterator[Job]:
     """Yields what a release needs beyond the soak. CI includes the check of the packages."""
     yield Job("ci", ".ci/run")
     yield Job("update", f"ops/tests/update {PREVIOUS_RELEASE}")
+    yield Job("previous-programs", f"ops/tests/previous_programs {PREVIOUS_RELEASE}")
 
 
 def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
