@@ -87,8 +87,7 @@ fn new_keys_are_refused_above_the_maximum() {
     // this data.
     let card = std::fs::read_to_string(cluster.data(1).join("identity.json")).expect("it is there");
     let card: serde_json::Value = serde_json::from_str(&card).expect("it is JSON");
-    let has_directory = card.get("first_members").is_some();
-    assert_eq!(card["format"], if has_directory { 5 } else { 3 }, "{card}");
+    assert_eq!(card["format"], 8, "{card}");
     let value = http::value(node);
     for (by, key, reply) in [(1, "a", 1), (1, r#""a""#, 1), (2, r#""b""#, 3), (2, "b", 3)] {
         assert_eq!(http::add_keyed(node, by, key).number(), reply, "{key}");

@@ -7,7 +7,7 @@ use consensus_core::{
     client::Failure,
     divergence::Verdict,
     releases::Release,
-    replica::{BatchReplies, Rejection, Reply, Versions},
+    replica::{BatchReplies, Rejection, Reply},
     server::Event,
 };
 
@@ -157,9 +157,7 @@ impl ReplicaHost {
         {
             tracing::info!(%node, %group, version, "the group uses this program version");
         }
-        if versions.framework > Versions::FIRST.framework {
-            peer_table.require_newer_release();
-        }
+        peer_table.require_framework(versions.framework);
         let release_of =
             |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
         // The replica is not told when the members change. So it also publishes the peers that may

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, io};
 
 use consensus_core::{
-    GroupId, Membership, NodeId, internal::Phase1, is_default, sorted::SortedMap,
+    GroupId, Membership, NodeId, internal::Phase1, is_default, replica::FRAMEWORK_VERSION,
+    sorted::SortedMap,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,12 @@ const WITH_REGIONS: u32 = 6;
 
 /// The format once files of rows may have format 2. Earlier releases would take those for damaged.
 const WITH_CHAINED_ROWS: u32 = 7;
+
+/// The format once a group uses version 9 of the framework. Earlier releases would take its
+/// snapshots and its file of rows for damaged, and set them aside.
+const WITH_FRAMEWORK_9: u32 = 8;
+
+const _: () = assert!(FRAMEWORK_VERSION == 9, "a new version of the framework needs a new format");
 
 /// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,17 +151,28 @@ impl IdentityFile {
 
     /// Records why the node may not take part again.
     pub(super) fn retire(&mut self, reason: &str) {
-        self.require_newer_release();
+        self.raise_format(NOT_FOR_FIRST_RELEASE);
         self.retired = Some(reason.to_owned());
     }
 
-    /// Records that the node cannot go back to the first release.
-    pub(super) fn require_newer_release(&mut self) {
-        self.format = self.format.max(NOT_FOR_FIRST_RELEASE);
+    /// Shuts out the releases that do not know this version of the framework.
+    pub(super) fn require_framework(&mut self, version: u32) {
+        match version {
+            0 => {}
+            1..9 => self.raise_format(NOT_FOR_FIRST_RELEASE),
+            9.. => self.raise_format(WITH_FRAMEWORK_9),
+        }
+    }
+
+    fn raise_format(&mut self, format: u32) {
+        if format > WITH_REGIONS {
+            self.unsharded = !self.has_regions();
+        }
+        self.format = self.format.max(format);
     }
 
     pub(in crate::node) fn set_has_regions(&mut self) {
-        self.format = self.format.max(WITH_REGIONS);
+        self.raise_format(WITH_REGIONS);
         self.unsharded = false;
     }
 
@@ -163,8 +181,7 @@ impl IdentityFile {
     }
 
     pub(super) fn set_has_chained_rows(&mut self) {
-        self.unsharded = !self.has_regions();
-        self.format = WITH_CHAINED_ROWS;
+        self.raise_format(WITH_CHAINED_ROWS);
     }
 
     pub(crate) fn has_chained_rows(&self) -> bool {
@@ -177,12 +194,12 @@ impl IdentityFile {
     }
 
     pub(super) fn set_seed(&mut self, id: u64) {
-        self.format = self.format.max(SEEDED);
+        self.raise_format(SEEDED);
         self.seed = Some(id);
     }
 
     pub(in crate::node) fn add_first_members(&mut self, group: GroupId, members: Membership) {
-        self.format = self.format.max(WITH_DIRECTORY);
+        self.raise_format(WITH_DIRECTORY);
         self.first_members.push((group, members));
     }
 
@@ -233,11 +250,11 @@ impl IdentityFile {
             damaged(&format!("{error} (or another `Disk` has written it: see docs/storage.md)"))
         })?;
         let identity_file = match format {
-            FORMAT..=WITH_CHAINED_ROWS => serde_json::from_slice(&bytes),
+            FORMAT..=WITH_FRAMEWORK_9 => serde_json::from_slice(&bytes),
             _ => {
                 let message = format!(
                     "the data directory {} is of format {format}, and this build reads formats \
-                     {FORMAT} to {WITH_CHAINED_ROWS}; use the release that wrote it",
+                     {FORMAT} to {WITH_FRAMEWORK_9}; use the release that wrote it",
                     directory.display()
                 );
                 return Err(Error::new(Code::Disk, message));
@@ -337,7 +354,7 @@ mod tests {
     #[test]
     fn other_formats_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for format in [FORMAT - 1, WITH_CHAINED_ROWS + 1] {
+        for format in [FORMAT - 1, WITH_FRAMEWORK_9 + 1] {
             let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
             std::fs::write(directory.path().join("identity.json"), text)
                 .expect("the file is written");
@@ -346,7 +363,24 @@ mod tests {
             assert_eq!(refused.code(), Code::Disk);
             let text = refused.to_string();
             assert!(text.contains(&format!("is of format {format}")), "{text}");
-            assert!(text.contains("reads formats 2 to 7; use the release that wrote it"), "{text}");
+            assert!(text.contains("reads formats 2 to 8; use the release that wrote it"), "{text}");
+        }
+    }
+
+    // Goal: the format only rises, and does not make up or forget a sharded family when it does.
+    #[test]
+    fn later_formats_keep_the_earlier_facts() {
+        for has_regions in [false, true] {
+            let mut file = IdentityFile::new("c", NodeId::new(1).expect("1 is an id"), 1);
+            if has_regions {
+                file.set_has_regions();
+            }
+            file.require_framework(8);
+            assert!(file.format <= WITH_CHAINED_ROWS, "0.1.4 must still read the file");
+            file.require_framework(9);
+            file.set_has_chained_rows();
+            file.require_framework(8);
+            assert_eq!((file.format, file.has_regions()), (WITH_FRAMEWORK_9, has_regions));
         }
     }
 }

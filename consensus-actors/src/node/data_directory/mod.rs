@@ -233,8 +233,8 @@ impl Store for DataDirectory {
         self.shared.change(|identity_file| identity_file.retire(reason))
     }
 
-    fn require_newer_release(&self) -> io::Result<()> {
-        self.shared.change(IdentityFile::require_newer_release)
+    fn require_framework(&self, version: u32) -> io::Result<()> {
+        self.shared.change(|identity_file| identity_file.require_framework(version))
     }
 
     fn try_allow_chained_rows(&self) -> bool {

@@ -234,9 +234,9 @@ impl PeerTable {
         }
     }
 
-    /// Records that a group of this node uses rules that the first release does not know.
-    pub(crate) fn require_newer_release(&self) {
-        if let Err(error) = self.0.storing.store().require_newer_release() {
+    /// Records that a group of this node uses this version of the framework.
+    pub(crate) fn require_framework(&self, version: u32) {
+        if let Err(error) = self.0.storing.store().require_framework(version) {
             tracing::error!(node = %self.0.node, %error, "cannot store which release is required");
         }
     }

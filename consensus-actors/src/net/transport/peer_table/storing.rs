@@ -28,8 +28,8 @@ pub(crate) trait Store: Send + Sync {
     /// Makes durable that this node must never take part again with this data directory, and why.
     fn retire(&self, reason: &str) -> io::Result<()>;
 
-    /// Makes durable that the first release must not use this data directory any more.
-    fn require_newer_release(&self) -> io::Result<()> {
+    /// Makes durable that only releases with this version of the framework may use the data directory.
+    fn require_framework(&self, _version: u32) -> io::Result<()> {
         Ok(())
     }
 
