@@ -131,6 +131,8 @@ class Scene:
         if seed:
             eventually(lambda: "diary was restored" in self.any().cli("doctor", code=None))
             self.any().cli("resume")
+            # Until its first backup, `doctor` reports a restored cluster.
+            self.any().cli("backup", "save", "backup")
         if self.reminded:
             self.case.assertIn("CX164", self.any().cli("events", "diary", "--after", self.reminded["cursor"], code=1))
             self.reminded = None

@@ -128,7 +128,13 @@ impl Catalog {
                 Err(Error::invalid(message))
             }
             (None, Some(_)) => {
-                let message = match find(name)?.kind.has_keys {
+                let group = find(name)?;
+                if group.kind.has_keys && group.public_name() == name {
+                    // A family of one group is listed a moment after that group, which has its name.
+                    let message = format!("this node is just starting {name:?}; call again");
+                    return Err(Error::new(Code::Starting, message));
+                }
+                let message = match group.kind.has_keys {
                     true => format!("{name:?} is one group of a family; name the family"),
                     false => format!("{name:?} has a single state, so leave out the key"),
                 };
