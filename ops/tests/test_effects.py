@@ -149,15 +149,16 @@ class Booking(BrowserCase):
         with self.assertRaisesRegex(AssertionError, "CX162"):
             next(stream(first, path, other))
 
-    def test_effects_wait_for_the_last_founder(self):
+    def test_effects_work_without_the_last_founder(self):
         cli("keys", "generate", "keys")
         for settings in {}, {"protocol": "pbft", "keys": os.path.abspath("keys")}:
             *others, last = nodes = self.cluster(4, program="locks", groups=1, **settings)
-            node, path = start(others)[0], "/v1/groups/locks/keys/a/commands/acquire"
-            _, problem = node.request(path, {"lease": "1h"}, headers={"Consensus-Deadline": "1s"})
-            self.assertIn("wait until n4 has started once", problem["detail"])
-            last.start()
-            self.assertTrue(node.call("acquire", "locks/keys/b", lease="1h"))
+            node = start(others)[0]
+            self.assertTrue(node.call("acquire", "locks/keys/a", lease="200ms"))
+            # A timer frees the lock.
+            token = eventually(lambda node=node: node.call("acquire", "locks/keys/a", lease="1h"))
+            start([last])
+            self.assertEqual(last.query("holder", "locks/keys/a"), token)
             kill(nodes)
 
 
