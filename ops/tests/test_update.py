@@ -4,9 +4,10 @@
 `test_operators.py`. A client of each release joins them, and is never restarted.
 """
 
+import itertools
 import subprocess
 
-from cluster import EXAMPLES, Case, eventually, run, split_or_merge
+from cluster import EXAMPLES, Case, eventually, run, split_or_merge, start
 from test_operators import Caller, Scene
 
 PREVIOUS = EXAMPLES / "previous"
@@ -130,6 +131,70 @@ class UpdatedScene(Scene):
         self.case.assertEqual(sorted(in_diary), sent)
         self.case.assertEqual(sorted(node.query("names", "bank/keys/remote")), sent)
         eventually(lambda: self.show(node, "carts/keys/remote")[0] == sent)
+
+
+def restart(node, release):
+    """Stops a node in order, and starts it with a release."""
+    node.process.terminate()
+    node.process.communicate(timeout=60)
+    node.program = release / "mixed"
+    start([node])
+
+
+class WithoutCallers(Case):
+    def setUp(self):
+        self.nodes = self.cluster(program="mixed")
+        for node in self.nodes:
+            node.program = PREVIOUS / "mixed"
+            node.env["CONSENSUS_GROUP__RELAYS__STORAGE"] = "disk"
+        start(self.nodes)
+        self.pass_on(12, "first")
+        eventually(lambda: self.nodes[0].query("names", "relays/keys/0"))
+
+    def pass_on(self, key, name):
+        """Adds a name to the relays from this key down to 0."""
+        self.nodes[0].get(f"/v1/groups/relays/keys/{key}/commands/pass", {"name": name}, headers={"Consensus-Deadline": "20s"})
+
+    def await_switch(self):
+        for node in self.nodes:
+            eventually(lambda node=node: all(it["framework_version"] == FRAMEWORK_VERSION for it in node.get("/v1/status")["groups"]))
+
+    def scan(self, nodes):
+        """Lists the integer keys of `relays`, and takes each page from the next node."""
+        keys, cursor = [], ""
+        for node in itertools.cycle(nodes):
+            page = node.get(f"/v1/groups/relays/keys?limit=4{cursor}")
+            keys += page["keys"]
+            if page["next"] is None:
+                return keys
+            cursor = f"&after={page['next']}"
+
+    def test_scan_misses_no_key_between_the_releases(self):
+        by_value = [str(key) for key in range(13)]
+        first, *others = self.nodes
+        restart(first, EXAMPLES)
+        self.assertEqual(self.scan([first, others[0]]), sorted(by_value))
+        self.assertEqual(self.scan([others[0], first]), sorted(by_value))
+        for node in others:
+            restart(node, EXAMPLES)
+        self.await_switch()
+        self.assertEqual(self.scan(self.nodes), by_value)
+
+    def test_late_rollback_is_refused_and_harms_nothing(self):
+        for node in self.nodes:
+            restart(node, EXAMPLES)
+        self.await_switch()
+        self.pass_on(0, "second")
+        for node in self.nodes:
+            node.process.terminate()
+            node.process.communicate(timeout=60)
+            node.program = PREVIOUS / "mixed"
+            node.start()
+            node.process.communicate(timeout=30)
+            self.assertRegex(node.log(), "CX409 .* use the release that wrote it")
+            node.program = EXAMPLES / "mixed"
+        start(self.nodes)
+        self.assertEqual(self.nodes[0].query("names", "relays/keys/0"), ["first", "second"])
 
 
 class Update(Case):

@@ -35,7 +35,7 @@ use crate::{
     group::calls::{
         call::{Call, Reads},
         encoding::{decode, operation, read_index_request},
-        pending_call::CallSink,
+        pending_call::{CallSink, HostedGroupInfo},
         router::Part,
         source::Source,
     },
@@ -82,8 +82,9 @@ impl<S: KeyedState> Family<S> {
     /// Begins a scan of the keys that have a state.
     pub fn scan(&self) -> Scan<S> {
         let mut plan = ScanPlan::new(self.sinks());
-        plan.has_integer_keys =
-            S::INDEX_DEFINITIONS.iter().any(|index| index.name == KEY_ORDER.name);
+        if S::INDEX_DEFINITIONS.iter().any(|index| index.name == KEY_ORDER.name) {
+            plan.compare_keys_by_value();
+        }
         Scan(plan, PhantomData)
     }
 
@@ -259,7 +260,7 @@ pub(crate) struct ScanPlan {
     pub(crate) cursors: Vec<String>,
     /// Whether the range and the order are those of numbers. A scan with a prefix treats all keys as
     /// texts.
-    pub(crate) has_integer_keys: bool,
+    has_integer_keys: bool,
     /// The deadline of each request to a group.
     pub(crate) deadline: Option<Duration>,
 }
@@ -288,6 +289,12 @@ impl ScanPlan {
             has_integer_keys: false,
             deadline: None,
         }
+    }
+
+    /// Compares the keys as integers, unless a peer still compares them as texts.
+    pub(crate) fn compare_keys_by_value(&mut self) {
+        let hosted = self.groups[0].group();
+        self.has_integer_keys = !hosted.is_some_and(HostedGroupInfo::scans_keys_as_texts);
     }
 
     /// Moves the start of the range forward, and never back.

@@ -57,6 +57,11 @@ impl Versions {
         self.framework >= 9
     }
 
+    /// Returns whether no member can still scan integer keys in the order of their texts.
+    pub fn orders_keys_by_value(self) -> bool {
+        self.framework >= 9
+    }
+
     /// Returns whether the refusal of a transaction is stored under its idempotency key.
     pub fn keeps_refusals(self) -> bool {
         self.framework >= 9

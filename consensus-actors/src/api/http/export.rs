@@ -231,7 +231,9 @@ fn plan_scan(
     refuse_others(&others, "either key, or prefix, start, after, end and limit")?;
     // A whole family is exported without the index of its keys, which may not be built yet.
     let has_bounds = !plan.range.start.is_empty() || plan.range.end.is_some();
-    plan.has_integer_keys = has_bounds && groups[0].kind.has_integer_keys();
+    if has_bounds && groups[0].kind.has_integer_keys() {
+        plan.compare_keys_by_value();
+    }
     let reach = reach_of(&plan);
     Ok((plan, reach))
 }

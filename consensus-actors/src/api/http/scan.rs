@@ -36,7 +36,9 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let session = levels::session(&request.http)?;
     let mut plan = ScanPlan::new(moments::sinks_of(&request, &groups, Some(&session)).await?);
     plan.deadline = deadline(&request.http)?;
-    plan.has_integer_keys = groups[0].kind.has_integer_keys();
+    if groups[0].kind.has_integer_keys() {
+        plan.compare_keys_by_value();
+    }
     let mut arguments = apply_range(request.parameters()?, &mut plan);
     let declared = groups[0].kind.state.interface.queries.iter().find(|known| known.name == query);
     if !declared.is_some_and(has_argument_order) {

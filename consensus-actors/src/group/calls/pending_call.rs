@@ -25,6 +25,7 @@ use super::{
 use crate::{
     base::error::{Error, Result},
     group::{calls::call::Answer, eventual::request::EventualOptions, status::GroupStatus},
+    net::transport::Identity,
     telemetry::trace::Parent,
 };
 
@@ -226,6 +227,7 @@ pub(crate) struct HostedGroupInfo {
     #[cfg(feature = "workflows")]
     pub(crate) is_workflow: bool,
     pub(crate) status: Arc<GroupStatus>,
+    pub(crate) identity: Arc<Identity>,
     /// The deadline of calls that have none of their own.
     pub(crate) deadline: Duration,
     /// Admits the scans and lookups of a family, if this is its first group.
@@ -233,6 +235,14 @@ pub(crate) struct HostedGroupInfo {
     /// The node's services for transactions, whose type only `transactions` knows.
     pub(crate) services: Arc<dyn Any + Send + Sync>,
     pub(crate) node: HostingNode,
+}
+
+impl HostedGroupInfo {
+    /// Tells whether scans must still compare integer keys as texts, as a peer does. A caller may
+    /// take the next page from that peer, and would miss keys if the order were another.
+    pub(crate) fn scans_keys_as_texts(&self) -> bool {
+        !self.status.versions().orders_keys_by_value() && self.identity.has_outdated_peer()
+    }
 }
 
 /// The node that hosts a group, whose type only `node` knows. It is set once the node is assembled.

@@ -25,6 +25,11 @@ impl Greeted {
         lock(&self.0).get(&peer) == Some(&true)
     }
 
+    /// Returns false for a peer that has not been connected.
+    pub(super) fn lacks_moments(&self, peer: NodeId) -> bool {
+        lock(&self.0).get(&peer) == Some(&false)
+    }
+
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
         Vec::from_iter(lock(&self.0).keys().copied()).into_iter()
     }

@@ -253,6 +253,11 @@ impl Identity {
         node == self.node || self.failure_detector.is_present(node)
     }
 
+    /// Tells whether a peer ran release 0.1.4 when it was last connected.
+    pub(crate) fn has_outdated_peer(&self) -> bool {
+        self.peer_table.peer_ids().into_iter().any(|peer| self.greeted.lacks_moments(peer))
+    }
+
     /// Returns the peers that are up.
     pub(crate) fn present_peers(&self) -> Vec<NodeId> {
         self.greeted.peers().filter(|peer| self.failure_detector.is_present(*peer)).collect()
