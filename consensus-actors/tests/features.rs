@@ -157,6 +157,8 @@ impl Echo {
 // the column's protocol. It must see the feature's result for "yes", and be refused for "no".
 #[test]
 fn soak_table_says_what_each_protocol_refuses() {
+    // If a probe fails, the nodes' warnings show why.
+    tracing_subscriber::fmt().with_test_writer().with_max_level(tracing::Level::WARN).init();
     let page = std::fs::read_to_string(PAGE).unwrap();
     // The probes' threads borrow the cells.
     let (_, section) = page.leak().split_once("\n## Features by protocol\n").unwrap();
