@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import ssl
@@ -108,6 +109,12 @@ class Node:
         if self.process and self.process.returncode is None:
             self.process.kill()
             self.process.communicate()
+
+    def stop(self, seconds=60):
+        """Sends SIGTERM, and checks that the node exits in order."""
+        self.process.terminate()
+        self.process.communicate(timeout=seconds)
+        assert self.process.returncode == 0, self.process.returncode
 
     def secure(self):
         """Makes the node use the certificates of `tls init`, also for HTTP."""
@@ -266,3 +273,20 @@ def split_or_merge(node, families, keys):
         status, answer = node.request(f"/v1/regions/{random.choice(paths)}", method="POST")
         return status == 200 and answer["id"] > 0
     return False
+
+
+def finish_sagas(node, log):
+    """Retries the sagas that a restore has left stuck. Returns whether all have ended."""
+    for saga in node.get(f"/v1/sagas/{log}?stuck=true")["sagas"]:
+        node.cli("saga", "retry", log, saga["id"], "--reason=test", code=None)
+    return not node.get(f"/v1/sagas/{log}")["sagas"]
+
+
+def await_point(archiver):
+    """Returns the time of a point that has all earlier writes."""
+
+    def times():
+        return re.findall(r"stored the point of (\S+);", archiver.log())
+
+    known = len(times())
+    return eventually(lambda: times()[known + 1 :], 90)[-1]

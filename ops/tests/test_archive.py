@@ -22,6 +22,7 @@ from cluster import (
     PORTS,
     Case,
     Writer,
+    await_point,
     cli,
     eventually,
     kill,
@@ -78,14 +79,6 @@ class Archives(Case):
         addresses = ",".join(node.http for node in nodes)
         return self.spawn(TOOL, "backup", "follow", self.archive, "--every=1s", f"--addr={addresses}", *flags)
 
-    def await_point(self, archiver):
-        """Returns the time of a point that has all earlier writes."""
-        def times():
-            return re.findall(r"stored the point of (\S+);", archiver.log())
-
-        known = len(times())
-        return eventually(lambda: times()[known + 1 :], 90)[-1]
-
     def test_runbook_mends_states_from_s3(self):
         """Before that, the server hangs, and archivers are killed while they upload and delete."""
         server = self.start_s3()
@@ -102,17 +95,17 @@ class Archives(Case):
         self.assertNotIn("00000001-", self.backup("list"))
 
         archiver = self.follow(nodes)
-        self.await_point(archiver)
+        await_point(archiver)
         server.send_signal(signal.SIGSTOP)
         before = writer.count
         eventually(lambda: writer.count > before + 100)
         node.call("put", "pages/keys/damaged", text="second")
         server.send_signal(signal.SIGCONT)
-        self.await_point(archiver)
+        await_point(archiver)
         released_at = now()
         node.call("put", "pages/keys/damaged", text="")
         node.call("put", "pages/keys/edited", text="later")
-        self.await_point(archiver)
+        await_point(archiver)
 
         self.env["CONSENSUS_ADDR"] = node.http
         for block in blocks("docs/backup.md#a-release-damaged-some-states"):
@@ -131,14 +124,13 @@ class Archives(Case):
         nodes = start(self.cluster(**settings))
         self.assertIn("transfers", nodes[0].process.stdout.readline())
         archiver = self.follow(nodes)
-        self.await_point(archiver)
+        await_point(archiver)
         for _ in range(2):
             eventually(lambda: split_or_merge(nodes[1], ["bank"], accounts))
         nodes[0].kill()
-        self.await_point(archiver)
+        await_point(archiver)
         # Its endless loop of transfers must not keep a node from ending.
-        nodes[1].process.terminate()
-        nodes[1].process.communicate(timeout=30)
+        nodes[1].stop(30)
         kill(nodes)
         self.backup("restore", "restored")
         (node,) = self.cluster(1, seed="restored", **settings)
@@ -152,11 +144,11 @@ class Archives(Case):
         """With SKEW, `drift` does something else. A byte at the end of the program makes that another build."""
         nodes = start(self.cluster(digest_every="500ms"))
         archiver = self.follow(nodes)
-        self.await_point(archiver)
+        await_point(archiver)
         nodes[0].call("drift")
         nodes[0].cli("decide", "color", '"red"')
         eventually(lambda: all((it.status()["comparison"] or {}).get("index") == nodes[0].status()["applied"] for it in nodes))
-        self.await_point(archiver)
+        await_point(archiver)
         kill(nodes)
         changed = Path(shutil.copy(EXAMPLES / "fixture", "changed")).resolve()
         with changed.open("ab") as file:
@@ -196,13 +188,13 @@ class Archives(Case):
         self.assertIn("s3://BUCKET", run(TOOL, "backup", "follow", "s3:/backups", code=2))
 
         archiver = self.follow(nodes, "--encrypt-to", public_key, "--tls-dir=tls/admin")
-        first = self.await_point(archiver)
+        first = await_point(archiver)
         archiver.kill()
         early = set(Path("archive").glob("*/data/*"))
         self.assertIn(public_key, self.backup("follow", code=2))
         node.call("add", by=1)
         archiver = self.follow(nodes, "--encrypt-to", public_key, "--tls-dir=tls/admin")
-        self.await_point(archiver)
+        await_point(archiver)
         archiver.kill()
         self.assertIn("add --identity", self.backup("check"))
         self.assertIn(public_key, self.backup("restore", "restored", "--identity=wrong", code=1))

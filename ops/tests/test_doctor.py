@@ -176,9 +176,7 @@ class Signals(Case):
         node = self.cluster(program="agree", shutdown_grace="200ms")[0]
         node.start()
         eventually(lambda: node.request("/livez"))
-        node.process.terminate()
-        node.process.communicate(timeout=20)
-        self.assertEqual(node.process.returncode, 0)
+        node.stop(20)
 
     def test_a_hangup_ends_no_node(self):
         (node,) = start(self.cluster(1))

@@ -72,9 +72,7 @@ class StalledDisk(Case):
         return leader, stalled
 
     def terminate_and_restart(self, stalled):
-        stalled.process.terminate()
-        stalled.process.communicate(timeout=30)
-        self.assertEqual(stalled.process.returncode, 0)
+        stalled.stop(30)
         (stalled.home / "disk-is-stalled").unlink()
         start([stalled])
         self.assertEqual(stalled.query("get", "hits"), 7)

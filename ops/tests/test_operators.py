@@ -15,7 +15,7 @@ import threading
 import time
 from pathlib import Path
 
-from cluster import Case, cli, eventually, split_or_merge, start
+from cluster import Case, cli, eventually, finish_sagas, split_or_merge, start
 
 ACCOUNTS = ["alice", "bob", "carol", "dave"]
 LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes", "relays.1-of-2", "relays.2-of-2"]
@@ -183,7 +183,7 @@ class Scene:
         case, node = self.case, node or self.any()
         write, pay, put, trip, _, passed, *_ = (set(caller.replies) for caller in self.callers)
         case.assertEqual([it.failure for it in self.callers], [None] * len(self.callers))
-        eventually(lambda: self.finish_sagas(node))
+        eventually(lambda: finish_sagas(node, "trips"))
         diary = collections.Counter(node.query("names", "diary"))
         case.assertEqual(set(diary.values()), {1})
         case.assertEqual(write - set(diary), set())
@@ -243,12 +243,6 @@ class Scene:
         except AssertionError:
             self.case.fail(f"doctor says {found}, not {expected}")
         self.case.assertNotRegex(str(found), "`recover|`replace" if self.protocol == "pbft" else "`recover")
-
-    def finish_sagas(self, node):
-        """Retries the sagas that a restore has left stuck. Returns whether all have ended."""
-        for saga in node.get("/v1/sagas/trips?stuck=true")["sagas"]:
-            node.cli("saga", "retry", "trips", saga["id"], "--reason=test", code=None)
-        return not node.get("/v1/sagas/trips")["sagas"]
 
     def show(self, node, state):
         return node.get(f"/v1/groups/{state}/queries/show", headers=QUORUM)["reply"]

@@ -70,6 +70,7 @@ class UpdatedScene(Scene):
 
     def redeploy(self, node):
         """Restarts a node as a deployment does. The others must serve meanwhile."""
+        # `Node.stop` would read the pipes, which a caller may be using.
         node.process.terminate()
         self.case.assertEqual(node.process.wait(60), 0)
         # The process has ended, so this only closes its pipes.
@@ -135,8 +136,7 @@ class UpdatedScene(Scene):
 
 def restart(node, release):
     """Stops a node in order, and starts it with a release."""
-    node.process.terminate()
-    node.process.communicate(timeout=60)
+    node.stop()
     node.program = release / "mixed"
     start([node])
 
@@ -186,8 +186,7 @@ class WithoutCallers(Case):
         self.await_switch()
         self.pass_on(0, "second")
         for node in self.nodes:
-            node.process.terminate()
-            node.process.communicate(timeout=60)
+            node.stop()
             node.program = PREVIOUS / "mixed"
             node.start()
             node.process.communicate(timeout=30)

@@ -7,13 +7,22 @@ import contextlib
 import itertools
 import json
 import random
-import re
 import subprocess
 import threading
 import time
 from pathlib import Path
 
-from cluster import EXAMPLES, Case, eventually, kill, run, split_or_merge, start
+from cluster import (
+    EXAMPLES,
+    Case,
+    await_point,
+    eventually,
+    finish_sagas,
+    kill,
+    run,
+    split_or_merge,
+    start,
+)
 
 PREVIOUS = EXAMPLES / "previous"
 
@@ -88,21 +97,15 @@ class Archiver:
     """`backup follow` of one release. It is never restarted."""
 
     def __init__(self, case, release, nodes):
-        self.archive, self.log = f"archive-{release.name}", Path(f"archiver-{release.name}/log")
-        self.log.parent.mkdir()
+        self.archive = f"archive-{release.name}"
+        log_file = Path(f"archiver-{release.name}/log")
+        log_file.parent.mkdir()
+        self.log = log_file.read_text
         addresses = ",".join(node.http for node in nodes)
         command = [release / "consensus", "backup", "follow", self.archive, "--every=1s", f"--addr={addresses}"]
-        with self.log.open("w") as log:
+        with log_file.open("w") as log:
             self.process = case.enterContext(subprocess.Popen(command, stdout=log, stderr=log))
         case.addCleanup(self.process.kill)
-
-    def points(self):
-        return re.findall(r"stored the point of (\S+);", self.log.read_text())
-
-    def await_point(self):
-        """Returns the time of a point that has all earlier writes."""
-        known = len(self.points())
-        return eventually(lambda: self.points()[known + 1 :], 90)[-1]
 
 
 class UpdateWithRuns(Case):
@@ -132,7 +135,7 @@ class UpdateWithRuns(Case):
             self.check_stage(shop, archivers)
         ended_amid_update = [order for order in shop.orders if order not in shop.unapproved + shop.undelivered][:6]
         self.check_books(first, ended_amid_update)
-        points_amid_update = [archiver.await_point() for archiver in archivers]
+        points_amid_update = [await_point(archiver) for archiver in archivers]
         self.redeploy(third, EXAMPLES, shop)
         if "sharding" in family_settings:
             eventually(lambda: split_or_merge(first, ["orders", "books"], shop.orders))
@@ -142,7 +145,7 @@ class UpdateWithRuns(Case):
         shop.finish(shop.unapproved, shop.undelivered)
         self.check_all_orders(first, shop)
         eventually(lambda: not json.loads(first.cli("doctor", "--output=json", code=None))["findings"])
-        last_points = [archiver.await_point() for archiver in archivers]
+        last_points = [await_point(archiver) for archiver in archivers]
         kill(nodes)
 
         for archiver, point_amid_update, last_point in zip(archivers, points_amid_update, last_points, strict=True):
@@ -158,9 +161,7 @@ class UpdateWithRuns(Case):
             node.env[f"CONSENSUS_GROUP__{family}__{name.upper()}"] = value
 
     def redeploy(self, node, release, shop):
-        node.process.terminate()
-        node.process.communicate(timeout=60)
-        self.assertEqual(node.process.returncode, 0)
+        node.stop()
         shop.await_progress()
         node.program = release / "mixed_runs"
         start([node])
@@ -171,7 +172,7 @@ class UpdateWithRuns(Case):
         orders = shop.finish([shop.unapproved.pop(0)], [shop.undelivered.pop(0)])
         self.check_books(random.choice(shop.nodes), orders)
         for archiver in archivers:
-            archiver.await_point()
+            await_point(archiver)
 
     def check_books(self, node, orders):
         """These orders complete, and each of their stages takes effect once."""
@@ -190,13 +191,7 @@ class UpdateWithRuns(Case):
         orders = node.get("/v1/groups/orders/keys?limit=1000")["keys"]
         Shop([node]).finish(orders, [])
         node.cli("workflow", "release", "orders", "--all")
-
-        def have_sagas_ended():
-            for saga in node.get("/v1/sagas/shipments?stuck=true")["sagas"]:
-                node.cli("saga", "retry", "shipments", saga["id"], "--reason=test", code=None)
-            return not node.get("/v1/sagas/shipments")["sagas"]
-
-        eventually(have_sagas_ended, 120)
+        eventually(lambda: finish_sagas(node, "shipments"), 120)
         self.check_books(node, orders)
         self.assertEqual(sorted(node.query("entries", f"books/keys/{CUSTOMER}")), sorted(orders))
 

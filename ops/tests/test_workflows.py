@@ -185,9 +185,7 @@ class Workflows(BrowserCase):
         node.cli("workflow", "signal", "shipments", "innocent", "collected", '"ada"')
         self.assertEqual(node.cli("workflow", "wait", "shipments", "innocent", "--timeout=40s"), '"ada"\n')
         eventually(lambda: node.cli("workflow", "list", "shipments", "--status=stuck").count("blocks its thread") == 2)
-        node.process.terminate()
-        node.process.communicate(timeout=20)
-        self.assertEqual(node.process.returncode, 0)
+        node.stop(20)
 
     def test_wait_outlasts_a_restart(self):
         node = self.node(1)
