@@ -183,7 +183,8 @@ bench-import:
 
 # Measures continuous backups. Needs wrk and GNU time.
 bench-archive:
-	cargo build --release --workspace --features examples/disk,consensus-actors/archive --example pages --bin consensus
+	cargo build --release -p examples --features disk --example pages
+	cargo build --release -p consensus-actors --features archive --bin consensus
 	comparison/archive $(TARGET)/release/examples $(TARGET)/release/consensus --data $(TARGET)
 
 # Compares this framework with other libraries. It takes about half an hour on an idle machine.
