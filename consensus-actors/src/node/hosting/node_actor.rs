@@ -52,7 +52,7 @@ use crate::{
 pub(crate) struct NodeActor {
     pub(in crate::node) settings: Settings,
     pub(in crate::node) founders: BTreeMap<NodeId, String>,
-    pub(in crate::node) identity: Identity,
+    pub(in crate::node) identity: Arc<Identity>,
     pub(in crate::node) seed: Option<Arc<Seed>>,
     pub(in crate::node) data: Option<DiskPath>,
     pub(in crate::node) surroundings: Surroundings,

@@ -406,7 +406,7 @@ impl NodeActor {
             is_workflow: kind.is_workflow(),
             arbiter: thread.as_ref().map_or_else(Arbiter::try_current, Thread::arbiter),
             status: Arc::clone(&status),
-            identity: Arc::new(self.identity.clone()),
+            identity: Arc::clone(&self.identity),
             deadline,
             scan_gate,
             services: Arc::clone(&self.transactions) as _,

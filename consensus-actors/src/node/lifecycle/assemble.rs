@@ -132,7 +132,7 @@ pub(crate) fn assemble(
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
-        identity: identity.clone(),
+        identity: Arc::new(identity.clone()),
         recovered,
         records: records.clone(),
         archive,
@@ -268,7 +268,7 @@ fn serve_peer_requests(
     );
     dispatch.add(peer_requests_address(), peer_requests);
     let backup_peers = Arc::new(BackupPeers::new(
-        identity.clone(),
+        Identity::clone(identity),
         actor.links.clone(),
         Arc::clone(write_pause),
         Arc::clone(acceptors),
