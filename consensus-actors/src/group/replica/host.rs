@@ -640,28 +640,8 @@ impl ReplicaHost {
                 let message = format!("{refusal}; see `outbox list`, and fix the recipients");
                 Err(Error::new(Code::Busy, message))
             }
-            None => Answer::from_result(result, *group, name).map_err(|error| {
-                let is_late = matches!(error.code(), Code::NoLeader | Code::Deadline);
-                match is_late.then(|| self.member_awaited_for_effects()).flatten() {
-                    Some(member) => error.with_prefix(&format!(
-                        "commands with effects wait until {member} has started once with this \
-                         group, or is removed, since its release is unknown: "
-                    )),
-                    None => error,
-                }
-            }),
+            None => Answer::from_result(result, *group, name),
         }
-    }
-
-    fn member_awaited_for_effects(&self) -> Option<NodeId> {
-        let ReplicaContext { node, kind, group_status, .. } = &self.context;
-        if self.server.rules().versions().has_effects() || kind.state.effects.commands.is_empty() {
-            return None;
-        }
-        group_status
-            .membership()
-            .members()
-            .find(|member| member != node && self.server.releases().of(*member).is_none())
     }
 
     /// Refuses reads that no role can confirm yet, so that their callers send them again. A caller on
