@@ -450,6 +450,32 @@ async fn route_claims_no_more_than_it_knows() {
     assert!(fetch(served.node.http().unwrap(), "POST /mint/0", "").contains("tills"));
 }
 
+// Goal: a route may call from a task of `tokio::spawn`, which runs outside actix's tasks, and while it
+// has entered another runtime.
+#[tokio::test(flavor = "multi_thread")]
+async fn route_calls_under_any_runtime() {
+    let served = Served::start();
+    let tills = served.node.family::<Till>("tills").groups(1).await.unwrap();
+    let other_runtime = tokio::runtime::Handle::current();
+    let mint = move |tills: web::Data<Family<Till>>| {
+        let other_runtime = other_runtime.clone();
+        async move {
+            let till = tills.at("a");
+            tokio::spawn(till.mint().into_future()).await.unwrap()?;
+            let _entered = other_runtime.enter();
+            till.mint().await?;
+            Result::<_>::Ok(format!("{} cents", till.cents().await?))
+        }
+    };
+    let added = served.node.routes(move |config| {
+        config.app_data(web::Data::new(tills.clone()));
+        config.route("/mint", None, web::post().to(mint.clone()));
+    });
+    added.unwrap();
+    let answer = fetch(served.node.http().unwrap(), "POST /mint", "");
+    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("2 cents"), "{answer}");
+}
+
 /// The routes that a tenant may use although the rule does not see them. None tells a key or a value.
 const OPEN_REPORTS: [&str; 10] = [
     "/livez",

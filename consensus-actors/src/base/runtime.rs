@@ -30,6 +30,24 @@ pub(crate) fn spawn_on(
     runtime.spawn(future)
 }
 
+/// Runs `job` after the tasks that are ready on this thread, or when its `runtime` ends. Tokio runs
+/// at most 61 of them first, so a busy thread does not starve the job.
+///
+/// A task from [`spawn`] would run too early. Tokio prefers it to the tasks that another thread has
+/// woken, such as the callers that a replica has just answered.
+pub(crate) fn after_ready_tasks(runtime: &Handle, job: impl Fn() + Send + 'static) {
+    struct RunOnDrop<F: Fn()>(F);
+
+    impl<F: Fn()> Drop for RunOnDrop<F> {
+        fn drop(&mut self) {
+            self.0();
+        }
+    }
+
+    let job = RunOnDrop(job);
+    spawn_on(runtime, async move { drop(job) });
+}
+
 /// Starts an actor on this thread. [`Actor::start`] would compile the runtime's code for a task
 /// again for each type of actor.
 pub(crate) fn start_actor<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
@@ -94,3 +112,48 @@ pub(crate) async fn try_join_all<T, E>(
 }
 
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+        mpsc,
+    };
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    const CALLERS: usize = 20;
+
+    // Goal: callers that one turn of a replica has answered can put their next calls into one batch.
+    #[test]
+    fn job_follows_the_tasks_that_another_thread_has_woken() {
+        let answered_before_jobs = actix_rt::System::new().block_on(answer_callers());
+        assert_eq!(answered_before_jobs, [CALLERS; CALLERS]);
+    }
+
+    /// Each caller adds a job. Returns how many callers had run before each job.
+    async fn answer_callers() -> Vec<usize> {
+        let answers = Arc::new(Semaphore::new(0));
+        let answered = Arc::new(AtomicUsize::new(0));
+        let (report, reports) = mpsc::channel();
+        let callers = Vec::from_iter((0..CALLERS).map(|_| {
+            let (answers, answered) = (Arc::clone(&answers), Arc::clone(&answered));
+            let report = report.clone();
+            spawn(async move {
+                answers.acquire().await.unwrap().forget();
+                answered.fetch_add(1, Relaxed);
+                let job = move || report.send(answered.load(Relaxed)).unwrap();
+                after_ready_tasks(&Handle::current(), job);
+            })
+        }));
+        // Tasks start in order, so all callers wait after this.
+        spawn(async {}).await.unwrap();
+        std::thread::spawn(move || answers.add_permits(CALLERS)).join().unwrap();
+        join_all(callers.into_iter()).await;
+        spawn_on(&Handle::current(), async {}).await.unwrap();
+        reports.try_iter().collect()
+    }
+}

@@ -16,7 +16,7 @@ use std::{
 use tokio::runtime::Handle;
 
 use super::{Job, Workers, memory::with_state_stack, workers::start_spare_thread};
-use crate::base::{abort::AbortOnPanic, runtime::spawn_on, sync::lock};
+use crate::base::{abort::AbortOnPanic, runtime::after_ready_tasks, sync::lock};
 
 /// After a job has waited or run for this long, one more thread runs jobs.
 const WAIT_MAX: Duration = Duration::from_millis(1);
@@ -105,10 +105,9 @@ impl Runners {
 
     fn review_after_ready_tasks(self: &Arc<Self>) {
         // A thread that ends also drops its tasks, and with them the last owners of replicas.
-        let review = ReviewOnDrop(Arc::clone(self));
-        if let Ok(runtime) = Handle::try_current() {
-            spawn_on(&runtime, async move { drop(review) });
-        }
+        let Ok(runtime) = Handle::try_current() else { return self.review() };
+        let runners = Arc::clone(self);
+        after_ready_tasks(&runtime, move || runners.review());
     }
 
     fn review(self: &Arc<Self>) {
@@ -192,14 +191,6 @@ impl Runners {
             state = lock(&self.state);
         }
         Some(state)
-    }
-}
-
-struct ReviewOnDrop(Arc<Runners>);
-
-impl Drop for ReviewOnDrop {
-    fn drop(&mut self) {
-        self.0.review();
     }
 }
 

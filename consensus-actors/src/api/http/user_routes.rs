@@ -49,7 +49,10 @@ use crate::{
         attempt::catch_panic,
         error::{Code, Error, Result},
     },
-    group::{calls::hangup::Hangup, replica::Inbox},
+    group::{
+        calls::hangup::Hangup,
+        replica::{Collected, Inbox},
+    },
     net::access::Role,
     node::{Node, Shared, SharedHandle, extensions::routes::RouteSource},
     telemetry::trace::in_span,
@@ -530,7 +533,7 @@ pub(super) struct Router {
 
 impl Router {
     pub(super) async fn new(data: AppData, has_tls: bool) -> Result<Self, ()> {
-        Inbox::collect_calls_on_this_thread();
+        Inbox::collect_on_this_thread(Collected::AllCalls);
         let framework = data.clone().build(&[]).await?;
         Ok(Self {
             data,

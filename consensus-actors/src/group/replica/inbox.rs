@@ -4,14 +4,15 @@
 use std::{
     cell::RefCell,
     mem,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex},
 };
 
-use consensus_core::replica::BATCH_COMMANDS_MAX;
+use consensus_core::{client::Ask, replica::BATCH_COMMANDS_MAX};
+use tokio::runtime::Handle;
 
 use super::{Mail, ReplicaHandle};
 use crate::{
-    base::{error::Error, sync::lock},
+    base::{error::Error, runtime::after_ready_tasks, sync::lock},
     group::calls::pending_call::{BURST_MAX, CallSink, HostedGroupInfo, PendingCall},
 };
 
@@ -36,39 +37,71 @@ pub(crate) struct Wake {
     is_handled: bool,
 }
 
+/// Which calls a thread collects.
+#[derive(Clone, Copy)]
+pub(crate) enum Collected {
+    /// For a thread of HTTP, from which each wake-up goes to another thread.
+    AllCalls,
+    /// For the thread of the roles. A query needs no entry, and would only miss a round of messages.
+    AllButQueries,
+}
+
+/// The calls that a thread has collected.
+struct Collector {
+    collected: Collected,
+    /// The thread's own runtime. A caller may have entered another one.
+    runtime: Handle,
+    /// The inboxes whose replicas the thread will wake.
+    to_wake: Vec<Arc<Inbox>>,
+}
+
 thread_local! {
-/// On a thread that collects calls: the inboxes whose replicas it will wake.
-static TO_WAKE: RefCell<Option<Vec<Arc<Inbox>>>> = const { RefCell::new(None) };
+    static COLLECTOR: RefCell<Option<Collector>> = const { RefCell::new(None) };
 }
 
 impl Inbox {
     /// From now on, a call on this thread wakes its replica only when the other ready tasks have run.
-    /// Otherwise the replica would wake for each HTTP request, and find too few calls for a batch.
-    pub(crate) fn collect_calls_on_this_thread() {
-        TO_WAKE.set(Some(Vec::new()));
+    /// Otherwise the replica would wake for each caller, and find too few calls for a batch.
+    ///
+    /// A task must then not block the thread while it waits for an answer.
+    pub(crate) fn collect_on_this_thread(collected: Collected) {
+        let new = || Collector { collected, runtime: Handle::current(), to_wake: Vec::new() };
+        COLLECTOR.with_borrow_mut(|collector| _ = collector.get_or_insert_with(new));
     }
 
-    /// Returns false if this thread collects no calls.
-    fn wake_later(self: &Arc<Self>) -> bool {
-        TO_WAKE.with_borrow_mut(|inboxes| {
-            let Some(inboxes) = inboxes else { return false };
-            if inboxes.is_empty() {
-                crate::base::runtime::spawn(async { Self::wake_collected() });
-            }
-            if !inboxes.iter().any(|inbox| Arc::ptr_eq(inbox, self)) {
-                inboxes.push(Arc::clone(self));
-            }
-            true
-        })
-    }
-
-    fn wake_collected() {
-        for inbox in TO_WAKE.replace(Some(Vec::new())).into_iter().flatten() {
-            inbox.wake(lock(&inbox.waiting));
+    fn is_collected(ask: &Ask) -> bool {
+        match COLLECTOR.with_borrow(|collector| Some(collector.as_ref()?.collected)) {
+            Some(Collected::AllCalls) => true,
+            Some(Collected::AllButQueries) => !matches!(ask, Ask::Query { .. }),
+            None => false,
         }
     }
 
-    fn wake(self: &Arc<Self>, mut waiting: MutexGuard<'_, Waiting>) {
+    fn wake_later(self: &Arc<Self>) {
+        let runtime_for_first = COLLECTOR.with_borrow_mut(|collector| {
+            let Collector { runtime, to_wake, .. } = collector.as_mut()?;
+            let is_first = to_wake.is_empty();
+            if !to_wake.iter().any(|inbox| Arc::ptr_eq(inbox, self)) {
+                to_wake.push(Arc::clone(self));
+            }
+            is_first.then(|| runtime.clone())
+        });
+        // A runtime that has ended runs the job at once, so the collector must not be borrowed.
+        if let Some(runtime) = runtime_for_first {
+            after_ready_tasks(&runtime, Self::wake_collected);
+        }
+    }
+
+    fn wake_collected() {
+        let inboxes = COLLECTOR
+            .with_borrow_mut(|collector| Some(mem::take(&mut collector.as_mut()?.to_wake)));
+        for inbox in inboxes.into_iter().flatten() {
+            inbox.wake();
+        }
+    }
+
+    fn wake(self: &Arc<Self>) {
+        let mut waiting = lock(&self.waiting);
         if !waiting.calls.is_empty() && !mem::replace(&mut waiting.is_wake_sent, true) {
             drop(waiting);
             self.replica.post(Mail::Wake(Wake { inbox: Arc::clone(self), is_handled: false }));
@@ -98,11 +131,14 @@ impl CallSink for Inbox {
             drop(waiting);
             return call.refuse(Error::too_many_waiting(BURST_MAX));
         }
+        let is_collected = Self::is_collected(&call.ask);
         waiting.calls.push(call);
-        let is_few = waiting.calls.len() < BATCH_COMMANDS_MAX;
-        if !(waiting.is_wake_sent || is_few && self.wake_later()) {
-            self.wake(waiting);
+        if waiting.is_wake_sent {
+            return;
         }
+        let is_batch_full = waiting.calls.len() >= BATCH_COMMANDS_MAX;
+        drop(waiting);
+        if is_collected && !is_batch_full { self.wake_later() } else { self.wake() }
     }
 
     fn group(&self) -> Option<&HostedGroupInfo> {

@@ -33,7 +33,7 @@ use consensus_core::{
 pub(crate) use self::{
     context::{ByzantineContext, ProtocolHandle, ReplicaContext},
     host::ReplicaHost,
-    inbox::Inbox,
+    inbox::{Collected, Inbox},
     snapshots::StateCopy,
     turns::WayToHost,
 };

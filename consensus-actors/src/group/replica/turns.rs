@@ -17,7 +17,8 @@ use std::{
 };
 
 use super::{
-    Inbox, Mail, Mailbox, ProtocolHandle, ReplicaHandle, ReplicaHost, containment::Deputy,
+    Collected, Inbox, Mail, Mailbox, ProtocolHandle, ReplicaHandle, ReplicaHost,
+    containment::Deputy,
 };
 #[cfg(test)]
 use crate::testing::virtual_time::bad_calls::{is_turn_struck, keep_until_process_ends};
@@ -83,6 +84,10 @@ impl ReplicaHost {
             queue: Mutex::new(None),
             deputy: watchdog.map(|watchdog| Deputy::new(&mut self, watchdog)),
         });
+        // The program's tasks share this thread. They cannot block it, since the roles run there.
+        if let Some(arbiter) = turns.home.arbiter() {
+            arbiter.spawn_fn(|| Inbox::collect_on_this_thread(Collected::AllButQueries));
+        }
         let launch_actor = self.context.kind.launch;
         let protocol = Arc::clone(&self.context.protocol);
         let idle_host = Some(self);
