@@ -340,7 +340,7 @@ fn a_node_of_the_first_release_is_not_added() {
     let cluster = Cluster::start(1);
     let identity = cluster.data(1).join("identity.json");
     eventually("the group uses later rules", TIME_LIMIT, || {
-        fs::read_to_string(&identity).ok()?.contains("\"format\": 5").then_some(())
+        fs::read_to_string(&identity).ok()?.contains("\"format\": 8").then_some(())
     });
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
