@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is no node")]
 
 mod access;
+mod busy_node;
 mod check;
 mod client;
 mod decisions;

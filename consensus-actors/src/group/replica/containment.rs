@@ -1,7 +1,10 @@
 //! What a replica does for the [containment](crate::group::containment) of its calls, and what the
 //! watchdog does in its place while it hangs.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use consensus_core::{
     NodeId, Outcome, client::Admin, internal::UNAWAITED_TICKET, server::ProtocolInput,
@@ -118,6 +121,10 @@ impl Watchable for Turns {
             Look::Moving
         } else if self.end_watch_if_idle() {
             Look::Idle
+        } else if self.is_turn_on_node_thread.load(Relaxed) {
+            // The watchdog runs on that thread too, so the turn is only queued. To hand over the
+            // leadership of each such replica would keep a busy node from ever catching up.
+            Look::Moving
         } else {
             Look::Stalled
         }

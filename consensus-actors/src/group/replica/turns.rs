@@ -13,7 +13,10 @@
 use std::{
     collections::VecDeque,
     io, mem,
-    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use super::{
@@ -35,6 +38,9 @@ pub(super) struct Turns {
     runner: Option<Workers>,
     /// The thread of the group's roles. It runs a host without a replica, which only forwards calls.
     home: Thread,
+    is_home_node_thread: bool,
+    /// Whether the last turn was requested on the node's own thread.
+    pub(super) is_turn_on_node_thread: AtomicBool,
     /// `None` once the replica has ended.
     queue: Mutex<Option<Queue>>,
     /// Set if there is a runner.
@@ -81,6 +87,8 @@ impl ReplicaHost {
         let turns = Arc::new(Turns {
             runner: watchdog.as_ref().map(|_| platform.new_runner()).transpose()?,
             home: self.context.home.clone(),
+            is_home_node_thread: thread.is_none(),
+            is_turn_on_node_thread: AtomicBool::new(false),
             queue: Mutex::new(None),
             deputy: watchdog.map(|watchdog| Deputy::new(&mut self, watchdog)),
         });
@@ -126,6 +134,7 @@ impl Turns {
     fn request(&self, turn: Turn) {
         let has_replica = turn.host.as_ref().is_some_and(|host| host.server.has_replica());
         let needs_runner = has_replica && !turn.is_light;
+        self.is_turn_on_node_thread.store(self.is_home_node_thread && !needs_runner, Relaxed);
         let job = Box::new(move || turn.run());
         match &self.runner {
             Some(runner) if needs_runner => runner(job),
