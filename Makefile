@@ -179,7 +179,7 @@ bench-workflows:
 # Compares an import with the same calls from Rust. Needs GNU time.
 bench-import:
 	cargo build --release -p examples --example pages
-	comparison/import $(TARGET)/release/examples --data $(TARGET)
+	comparison/import $(TARGET)/release/examples --data $(TARGET) $(ARGS)
 
 # Measures continuous backups. Needs wrk and GNU time.
 bench-archive:
