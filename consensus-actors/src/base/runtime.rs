@@ -140,7 +140,8 @@ mod tests {
         let answered = Arc::new(AtomicUsize::new(0));
         let (report, reports) = mpsc::channel();
         let callers = Vec::from_iter((0..CALLERS).map(|_| {
-            let (answers, answered) = (Arc::clone(&answers), Arc::clone(&answered));
+            let answers = Arc::clone(&answers);
+            let answered = Arc::clone(&answered);
             let report = report.clone();
             spawn(async move {
                 answers.acquire().await.unwrap().forget();
